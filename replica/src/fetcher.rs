@@ -735,7 +735,7 @@ mod tests {
         };
         let (log, _) = Log::open(disk, "t-0", LogConfig::default(), open, 0).unwrap();
         assert_eq!(
-            (log.log_start_offset().0, log.log_end_offset().0),
+            (log.local_log_start_offset().0, log.log_end_offset().0),
             (400, 401)
         );
     }

@@ -346,7 +346,7 @@ impl Partition {
             end = log.log_end_offset();
             // Only committed records are deleted. After a crash, the checkpointed high watermark
             // can be older than the checkpointed log start offset.
-            new.committed = new.committed.max(log.log_start_offset());
+            new.committed = new.committed.max(log.local_log_start_offset());
         }
         let tier = new.assignment.tier.take();
         let mut state = PartitionState::new(new.policy, new.assignment, end, new.committed);

@@ -285,7 +285,7 @@ impl TestReplicas {
     /// Returns the record values of a log in order, committed or not.
     pub fn values(&self, topic: &str, partition: i32) -> Vec<Vec<u8>> {
         let read = self.partition(topic, partition).with_log(|log| {
-            let start = log.log_start_offset();
+            let start = log.local_log_start_offset();
             let end = log.log_end_offset();
             log.read(start, u32::MAX, end, true).unwrap()
         });

@@ -7,7 +7,7 @@
 //!
 //! Invariants:
 //!
-//! - `log_start_offset <= recovery_point <= log_end_offset`, except that the start may be advanced
+//! - `local_log_start_offset <= recovery_point <= log_end_offset`, except that the start may be advanced
 //!   past the recovery point. Batch offsets increase, and leader epochs never decrease.
 //! - Bytes below the log end never change. Bytes beyond it are zeros or garbage that the next
 //!   append overwrites. A sealed segment's file ends with its data.
@@ -201,7 +201,7 @@ pub struct Log {
     /// append.
     segments: Vec<Segment>,
     size_bytes: u64,
-    log_start_offset: Offset,
+    local_log_start_offset: Offset,
     /// The start of the whole log, if only the remote tier has its first records; see `tiered.rs`.
     tier_start: Option<Offset>,
     log_end_offset: Offset,
@@ -292,7 +292,7 @@ impl Log {
             config,
             segments: Vec::new(),
             size_bytes: 0,
-            log_start_offset: start,
+            local_log_start_offset: start,
             tier_start: None,
             log_end_offset: start,
             recovery_point: start,
@@ -349,8 +349,8 @@ impl Log {
     }
 
     /// The first offset that is read from this disk; see also [`Log::start_with_tier`].
-    pub fn log_start_offset(&self) -> Offset {
-        self.log_start_offset
+    pub fn local_log_start_offset(&self) -> Offset {
+        self.local_log_start_offset
     }
 
     /// The offset of the next record.
@@ -448,7 +448,7 @@ impl Log {
     /// Returns the last stable offset, up to which a read_committed consumer may read.
     pub fn last_stable_offset(&self, high_watermark: Offset) -> Offset {
         match self.producers.first_unstable(high_watermark) {
-            Some(first) => first.max(self.log_start_offset).min(high_watermark),
+            Some(first) => first.max(self.local_log_start_offset).min(high_watermark),
             None => high_watermark,
         }
     }
@@ -519,8 +519,8 @@ impl Log {
 
     /// Asserts the log's invariants, for debug builds, simulation and tests.
     pub fn check_invariants(&self) {
-        assert!(self.log_start_offset <= self.log_end_offset);
-        assert!(self.tier_start < Some(self.log_start_offset));
+        assert!(self.local_log_start_offset <= self.log_end_offset);
+        assert!(self.tier_start < Some(self.local_log_start_offset));
         assert!(self.recovery_point <= self.log_end_offset);
         assert!(self.checkpointed <= self.recovery_point);
         let bases = self.segments.windows(2);
@@ -543,7 +543,7 @@ impl std::fmt::Debug for Log {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Log")
             .field("dir", &self.dir)
-            .field("log_start_offset", &self.log_start_offset)
+            .field("log_start_offset", &self.local_log_start_offset)
             .field("log_end_offset", &self.log_end_offset)
             .field("recovery_point", &self.recovery_point)
             .field("segments", &self.segments.len())

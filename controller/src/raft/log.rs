@@ -196,7 +196,7 @@ impl EntryLog {
 
     /// Returns the index of the first entry on disk.
     pub(super) fn first_on_disk(&self) -> u64 {
-        self.log.log_start_offset().0.unsigned_abs()
+        self.log.local_log_start_offset().0.unsigned_abs()
     }
 
     /// Returns the location of the entries `low..=high` on disk.
@@ -284,7 +284,7 @@ fn decode_entry(batch: &RecordBatchView<'_>) -> Result<Entry, ControllerError> {
 
 fn locate(log: &Log, from: Offset, end: Offset) -> Result<Vec<RecordData>, ControllerError> {
     let mut found = Vec::new();
-    let mut from = from.max(log.log_start_offset());
+    let mut from = from.max(log.local_log_start_offset());
     while from < end.min(log.log_end_offset()) {
         let read = log.read(from, READ_BYTES, end, true).map_err(failed)?;
         found.extend(read.data);

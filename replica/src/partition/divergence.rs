@@ -56,7 +56,7 @@ impl Partition {
             if let Some((_, own)) = log.end_offset_for_epoch(divergence.epoch) {
                 end = end.min(own);
             }
-            let end = end.max(log.log_start_offset());
+            let end = end.max(log.local_log_start_offset());
             // A follower's high watermark lags, and a crash sets it back. Every record lost in an
             // unsafe election therefore counts as committed.
             let first_epoch = log.leader_epochs().epoch_of(end);

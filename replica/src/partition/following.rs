@@ -91,7 +91,7 @@ impl Partition {
                 offset,
                 leader_epoch: inner.state.leader_epoch(),
                 last_epoch: last_epoch.unwrap_or(LeaderEpoch::NONE),
-                log_start_offset: log.log_start_offset(),
+                log_start_offset: log.local_log_start_offset(),
             }))
         });
         from.ok().flatten()
@@ -282,7 +282,9 @@ impl Inner {
     /// offset again. Blocks on disk I/O in that case.
     fn begin_with(&mut self, base_offset: Offset) -> Result<(), PartitionError> {
         let log = self.log_mut()?;
-        if base_offset < log.log_end_offset() && log.log_start_offset() == log.log_end_offset() {
+        if base_offset < log.log_end_offset()
+            && log.local_log_start_offset() == log.log_end_offset()
+        {
             log.truncate_fully_and_start_at(base_offset)?;
             self.state.restarted(base_offset);
         }

@@ -99,7 +99,7 @@ impl Partition {
             let log = inner.log()?;
             let end = match isolation {
                 Isolation::State => log.readable_from(),
-                _ => log.log_start_offset(),
+                _ => log.local_log_start_offset(),
             };
             Ok(Some(log.start_with_tier()..end).filter(|offsets| !offsets.is_empty()))
         })

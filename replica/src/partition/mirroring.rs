@@ -97,7 +97,7 @@ impl Partition {
         let dir = self.place.load();
         let _inside = dir.enter().ok_or(PartitionError::DiskStalled)?;
         let before = inner.state.log_end();
-        let start = inner.log()?.log_start_offset();
+        let start = inner.log()?.local_log_start_offset();
         let records = batches
             .iter()
             .map(|batch| batch.header().record_count as u64)
@@ -115,7 +115,7 @@ impl Partition {
         let log = inner.log_mut()?;
         if log.log_end_offset() < start {
             log.truncate_fully_and_start_at(start)?
-        } else if log.log_start_offset() < start {
+        } else if log.local_log_start_offset() < start {
             log.advance_log_start_offset(start)?
         }
         let size_bytes = inner.state.log_end().bytes - before.bytes;

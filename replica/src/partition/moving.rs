@@ -146,7 +146,9 @@ impl Partition {
         self.with(|inner, _| {
             let log = inner.log()?;
             let log_end_offset = log.log_end_offset();
-            let from = from.unwrap_or(Offset::ZERO).max(log.log_start_offset());
+            let from = from
+                .unwrap_or(Offset::ZERO)
+                .max(log.local_log_start_offset());
             let read = log.read(from, max_bytes, log_end_offset, true)?;
             Ok(Copied {
                 data: read.data,

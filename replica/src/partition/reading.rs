@@ -329,7 +329,7 @@ impl Partition {
             return Ok(Ok(nothing));
         }
         let is_kept = || from.isolation == Isolation::State && from.offset >= log.readable_from();
-        if (from.offset < log.log_start_offset() && !is_kept())
+        if (from.offset < log.local_log_start_offset() && !is_kept())
             || from.offset > marks.log_end_offset
         {
             return Err(self.out_of_range(inner, from, &marks));
@@ -664,11 +664,11 @@ impl Inner {
         let high_watermark = self.state.high_watermark();
         let last_stable_offset = log.last_stable_offset(high_watermark);
         debug_assert!(
-            log.log_start_offset() <= log.log_end_offset(),
+            log.local_log_start_offset() <= log.log_end_offset(),
             "the log start offset must not be above the log end offset"
         );
         // A leader of an older release may report a high watermark below its log start offset.
-        let lowest = log.log_start_offset().min(high_watermark);
+        let lowest = log.local_log_start_offset().min(high_watermark);
         debug_assert!(
             (lowest..=high_watermark).contains(&last_stable_offset),
             "the last stable offset must be between the log start offset and the high watermark"

@@ -53,7 +53,7 @@ impl Partition {
     pub(super) fn serves_as_follower(&self, inner: &Inner, from: &ReadFrom) -> bool {
         let assignment = inner.state.insync.assignment();
         let has_offset = |log: &ottla_storage::log::Log| {
-            (log.log_start_offset()..=log.log_end_offset()).contains(&from.offset)
+            (log.local_log_start_offset()..=log.log_end_offset()).contains(&from.offset)
                 && diverging(log, from).is_none()
         };
         from.allows_follower

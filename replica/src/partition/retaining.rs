@@ -58,9 +58,9 @@ fn guarded(
     let forced = log.expired(&overdue, end, now_ms)?;
     let start = forced.map_or(cleared_to, |it| it.log_start_offset.max(cleared_to));
     let whole = log.expired(retention, start, now_ms)?;
-    let moves = start > log.log_start_offset();
+    let moves = start > log.local_log_start_offset();
     Ok((moves || whole.is_some()).then(|| Expired {
-        log_start_offset: start.max(log.log_start_offset()),
+        log_start_offset: start.max(log.local_log_start_offset()),
         segments: whole.map_or_else(Vec::new, |it| it.segments),
     }))
 }
@@ -115,12 +115,12 @@ impl Partition {
             };
             // Records that DeleteRecords has left below the log start offset are of no use to an
             // archive.
-            let held_from = held_from.map(|from| from.max(log.log_start_offset()));
+            let held_from = held_from.map(|from| from.max(log.local_log_start_offset()));
             let end = held_from.map_or(high_watermark, |from| from.min(high_watermark));
             let age_check = log.pending_age_check(&retention, end, now_ms)?;
             let mut expired = log.expired(&retention, end, now_ms)?;
             let wanted = expired.as_ref().map(|expired| expired.log_start_offset);
-            let cleared_to = cleared_to.map(|to| to.max(log.log_start_offset()));
+            let cleared_to = cleared_to.map(|to| to.max(log.local_log_start_offset()));
             let stop = cleared_to.filter(|to| !is_low && wanted > Some(*to));
             if let Some(stop) = stop {
                 expired = guarded(log, &retention, wait_ms, stop, end, now_ms)?;

@@ -92,7 +92,7 @@ fn limits(max_age_ms: Option<u64>, max_bytes: Option<u64>) -> Retention {
 /// Whether the log has reached the end of the tier, and has the same last record there.
 fn agrees(log: &Log, state: &TierState) -> bool {
     let end = state.index.end;
-    let is_compared = state.has_records() && end > log.log_start_offset();
+    let is_compared = state.has_records() && end > log.local_log_start_offset();
     let last_epoch = || log.leader_epochs().epoch_of(Offset(end.0 - 1));
     log.log_end_offset() >= state.covered_to()
         && (!is_compared || last_epoch().is_none_or(|epoch| Some(epoch) == state.index.last_epoch))
@@ -114,7 +114,7 @@ fn lost_markers(log: &Log, state: &TierState, tiered: &[TieredTransaction]) -> V
 /// Returns the first local offset whose record is not the one in the tier.
 fn divergence(log: &Log, tier: &TierBoundary) -> Option<Offset> {
     let own = log.leader_epochs();
-    let from = log.log_start_offset().max(tier.log_start);
+    let from = log.local_log_start_offset().max(tier.log_start);
     let end = log.log_end_offset().min(tier.local_start);
     let starts = own.entries().iter().chain(tier.epochs.entries());
     let starts = starts.map(|entry| entry.start_offset.max(from));
@@ -151,7 +151,7 @@ impl Partition {
         };
         let is_leader = inner.state.is_led_here();
         let is_behind = is_leader && (!agrees(log, &state) || inner.lacks_markers(log, &state));
-        let local_start = log.log_start_offset();
+        let local_start = log.local_log_start_offset();
         let mut start = match is_leader && !is_behind {
             true => state.start,
             false => state.start.min(inner.state.high_watermark()),
@@ -183,12 +183,12 @@ impl Partition {
                 state: inner.tier.clone(),
                 config: Arc::clone(&inner.config),
                 marks: inner.marks()?,
-                local_start: log.log_start_offset(),
+                local_start: log.local_log_start_offset(),
                 is_leader: inner.state.is_led_here(),
                 is_behind: inner.is_behind_tier,
                 retention: retention_of(&inner.config),
                 local_bytes: log.size_bytes(),
-                uncopied: log.size_from(inner.tier_covered_to().max(log.log_start_offset())),
+                uncopied: log.size_from(inner.tier_covered_to().max(log.local_log_start_offset())),
                 compacted_to: log.compacted_to(),
             }))
         });
@@ -244,7 +244,7 @@ impl Partition {
                 true => copied_to,
                 false => log.exceeding(&local, copied_to, now_ms)?,
             };
-            Ok(log.log_start_offset()..end)
+            Ok(log.local_log_start_offset()..end)
         })
     }
 
@@ -256,7 +256,7 @@ impl Partition {
         let (timeline, offsets, is_all) = self.with_lock_timeout(|inner, _| {
             let log = inner.log()?;
             let durable_end = log.segment_start(end.min(log.checkpointed_offset()));
-            let offsets = log.log_start_offset()..durable_end;
+            let offsets = log.local_log_start_offset()..durable_end;
             let is_all = durable_end == log.segment_start(end);
             Ok((Arc::clone(log.timeline()), offsets, is_all))
         })?;
@@ -277,7 +277,7 @@ impl Partition {
         let has = self.with_lock_timeout(|inner, effects| {
             effects.found_nothing = true;
             let log = inner.log()?;
-            let is_covered = log.log_start_offset() <= inner.tier_covered_to();
+            let is_covered = log.local_log_start_offset() <= inner.tier_covered_to();
             Ok(is_covered && log.has_segments_below_log_start())
         });
         has.unwrap_or(false)
@@ -560,7 +560,7 @@ impl Inner {
         let log = self.log()?;
         Ok(TieredRead {
             marks: self.marks()?,
-            local_start: log.log_start_offset(),
+            local_start: log.local_log_start_offset(),
             state: self.tier.clone(),
             window: log.timeline().append_metadata(&(offset..offset)),
         })

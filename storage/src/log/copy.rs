@@ -30,7 +30,7 @@ impl Log {
     ) -> Result<Log, LogError> {
         // If compaction has removed the first batches, keep the original's log start offset, and
         // with it the range of past states that can be rebuilt.
-        let from = from.min(original.log_start_offset);
+        let from = from.min(original.local_log_start_offset);
         let mut copy = Log::empty(disk, dir, original.config.clone(), from);
         copy.topic_id = original.topic_id;
         // The batches to be copied are compacted at least this far.

@@ -220,7 +220,7 @@ impl Log {
         if last.end >= self.log_end_offset || !had_markers() {
             return Ok(());
         }
-        let mut headers = self.headers_from(last.end.max(self.log_start_offset))?;
+        let mut headers = self.headers_from(last.end.max(self.local_log_start_offset))?;
         while let Some(header) = headers.next()? {
             if header.is_control() {
                 let mut memory = self.timeline().memory.lock();
@@ -235,7 +235,7 @@ impl Log {
     /// not record.
     pub(super) fn check_window(&mut self) {
         let noted = self.timeline().compaction().below;
-        if self.config.keeps_history && self.compacted_to > noted.max(self.log_start_offset) {
+        if self.config.keeps_history && self.compacted_to > noted.max(self.local_log_start_offset) {
             let sealed = self.active_segment_base().unwrap_or_default();
             self.assume_compaction(sealed.max(self.compacted_to));
         }

@@ -131,7 +131,7 @@ impl Log {
 
     /// Prepares a search that can run without the log.
     pub fn search_by_time(&self, by: ByTime, upper: Offset) -> TimeSearch {
-        self.search_between(by, self.log_start_offset, upper)
+        self.search_between(by, self.local_log_start_offset, upper)
     }
 
     /// Prepares a search for the first record in `among` with a timestamp above `timestamp`.

@@ -160,7 +160,7 @@ impl Log {
             batches.retain(|marker| marker.header().base_offset < at.end);
         } else if let Some(first) = batches.first_mut()
             && first.header().base_offset < end
-            && self.log_start_offset < end
+            && self.local_log_start_offset < end
         {
             *first = self.without_head(first.checked())?;
         }

@@ -61,7 +61,7 @@ impl Log {
         let is_sound = log.open_window(&names)?;
         if log.config.has_tier {
             let local_start = super::history::read_local_start(&*log.disk, dir).at_path(dir)?;
-            log.log_start_offset = start.max(local_start);
+            log.local_log_start_offset = start.max(local_start);
         }
         let report = log.recover(&open)?;
         if log.config.has_tier {

@@ -230,7 +230,7 @@ impl Log {
     }
 
     fn check_range(&self, offset: Offset) -> Result<(), ReadError> {
-        let is_there = offset >= self.log_start_offset || offset >= self.readable_from();
+        let is_there = offset >= self.local_log_start_offset || offset >= self.readable_from();
         if is_there && offset <= self.log_end_offset {
             Ok(())
         } else {

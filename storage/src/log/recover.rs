@@ -97,7 +97,7 @@ impl Log {
         }
         let connected = self.is_connected(open);
         if connected {
-            self.log_start_offset = self.log_start_offset.max(self.segments_start());
+            self.local_log_start_offset = self.local_log_start_offset.max(self.segments_start());
         }
         let trusted = if open.clean {
             Offset(i64::MAX)
@@ -131,7 +131,7 @@ impl Log {
     /// was ever durable, the beginning of the log has been lost.
     fn is_connected(&self, open: &OpenLog) -> bool {
         let first = self.segments_start();
-        open.clean || first <= self.log_start_offset.max(open.recovery_point)
+        open.clean || first <= self.local_log_start_offset.max(open.recovery_point)
     }
 
     /// Returns the newest valid producer snapshot at or below an offset. Invalid snapshots are
@@ -281,7 +281,7 @@ impl Log {
         let mut later: VecDeque<Segment> = self.segments.split_off(first).into();
         self.log_end_offset = match later.front() {
             Some(first) if walk.connected => first.base_offset,
-            _ => self.log_start_offset,
+            _ => self.local_log_start_offset,
         };
         while let Some(mut segment) = later.pop_front() {
             let base = segment.base_offset;
@@ -524,8 +524,8 @@ impl Log {
         self.size_bytes = self.segments.iter().map(|s| u64::from(s.size_bytes)).sum();
         self.log_end_offset = self.log_end_offset.max(self.segments_start());
         // A compacted log keeps its segments even if its start offset was not checkpointed.
-        self.log_start_offset = self.log_start_offset.max(self.segments_start());
-        if self.log_end_offset < self.log_start_offset {
+        self.local_log_start_offset = self.local_log_start_offset.max(self.segments_start());
+        if self.log_end_offset < self.local_log_start_offset {
             self.restart_at_log_start()?;
         }
         self.remove_snapshots_above(self.log_end_offset)?;
@@ -537,7 +537,7 @@ impl Log {
         }
         let start = match self.config.has_tier {
             true => open.log_start_offset,
-            false => self.log_start_offset,
+            false => self.local_log_start_offset,
         };
         let changed = self.epochs.truncate_from_end(self.log_end_offset)
             | self.epochs.truncate_from_start(start);
@@ -569,7 +569,7 @@ impl Log {
     /// and the data above is lost. The producer state at exactly that offset is kept if a snapshot
     /// has it.
     fn restart_at_log_start(&mut self) -> Result<(), LogError> {
-        let start = self.log_start_offset;
+        let start = self.local_log_start_offset;
         let state = self.newest_snapshot(start, &mut RecoveryReport::default())?;
         let state = state.filter(|(at, _)| *at == start);
         let state = state.map(|(_, known)| (known, std::mem::take(&mut self.idle_producers)));

@@ -162,7 +162,7 @@ impl Log {
             return Ok(None);
         };
         let segments = going.iter().map(|(_, why, bytes)| (*why, *bytes)).collect();
-        let log_start_offset = self.segment_end(last).max(self.log_start_offset);
+        let log_start_offset = self.segment_end(last).max(self.local_log_start_offset);
         if last + 1 == self.segments.len() {
             self.load_active()?;
             self.roll(self.log_end_offset, now_ms)?;
@@ -205,7 +205,7 @@ impl Log {
             let size_bytes = u64::from(self.segments[at].size_bytes);
             let end = self.segment_end(at);
             // The segment has already expired, and is kept only for reads of past states.
-            if !is_active && end <= self.log_start_offset && end > self.readable_from() {
+            if !is_active && end <= self.local_log_start_offset && end > self.readable_from() {
                 left_bytes -= size_bytes;
                 continue;
             }
@@ -228,7 +228,7 @@ impl Log {
         now_ms: i64,
     ) -> Result<Decision, LogError> {
         let is_active = at + 1 == self.segments.len();
-        if !is_active && self.segment_end(at) <= self.log_start_offset {
+        if !is_active && self.segment_end(at) <= self.local_log_start_offset {
             return Ok(Decision::Delete(Reason::LogStart));
         }
         // A segment emptied by compaction expires with the next non-empty one.

@@ -1,6 +1,6 @@
 //! The part of a log that only the remote tier has.
 //!
-//! [`Log::log_start_offset`] is the first offset on this disk, which Kafka calls the local log
+//! [`Log::local_log_start_offset`] is the first offset on this disk, which Kafka calls the local log
 //! start offset. [`Log::start_with_tier`] is the first offset that clients can read. Leader epochs,
 //! the state window and the checkpoint of log start offsets refer to the latter.
 //!
@@ -62,12 +62,12 @@ impl Log {
     /// Returns the first offset that clients can read, from the tier or from this disk.
     #[inline]
     pub fn start_with_tier(&self) -> Offset {
-        self.tier_start.unwrap_or(self.log_start_offset)
+        self.tier_start.unwrap_or(self.local_log_start_offset)
     }
 
     /// Sets the start of the whole log, which is at most the local start.
     pub(super) fn set_tier_start(&mut self, start: Offset) {
-        self.tier_start = (start < self.log_start_offset).then_some(start);
+        self.tier_start = (start < self.local_log_start_offset).then_some(start);
     }
 
     /// Stops reading the records below `offset` from this disk, because the tier has them. The
@@ -77,8 +77,8 @@ impl Log {
     /// [`Timeline::write_local_start`]: super::Timeline::write_local_start
     pub fn advance_local_start(&mut self, offset: Offset) {
         let start = self.start_with_tier();
-        if offset > self.log_start_offset && self.segment_at(offset).is_some() {
-            self.log_start_offset = offset;
+        if offset > self.local_log_start_offset && self.segment_at(offset).is_some() {
+            self.local_log_start_offset = offset;
             self.set_tier_start(start);
         }
     }
@@ -88,7 +88,9 @@ impl Log {
         let start = original.start_with_tier();
         self.advance_log_start_offset(start)?;
         if original.tier_start.is_some() {
-            self.log_start_offset = self.log_start_offset.max(original.log_start_offset);
+            self.local_log_start_offset = self
+                .local_log_start_offset
+                .max(original.local_log_start_offset);
             self.set_tier_start(start);
         }
         Ok(())
@@ -102,7 +104,7 @@ impl Log {
         upper: Offset,
         now_ms: i64,
     ) -> Result<Offset, LogError> {
-        let mut end = self.log_start_offset;
+        let mut end = self.local_log_start_offset;
         let mut left_bytes = self.size_bytes;
         for at in 0..self.segments.len() {
             let size_bytes = u64::from(self.segments[at].size_bytes);
@@ -131,7 +133,7 @@ impl Log {
     pub fn segment_start(&self, offset: Offset) -> Offset {
         let segment = self.segments.get(self.segment_of(offset));
         let base = segment.map_or(Offset::ZERO, |segment| segment.base_offset);
-        base.min(offset).max(self.log_start_offset)
+        base.min(offset).max(self.local_log_start_offset)
     }
 
     /// Returns the size of the records from `offset` on.
@@ -158,7 +160,7 @@ impl Log {
         let Some(log_start) = self.tier_start else {
             return Ok(None);
         };
-        let local_start = self.log_start_offset;
+        let local_start = self.local_log_start_offset;
         let mut epochs = self.epochs.clone();
         epochs.truncate_from_end(local_start);
         Ok(Some(TierBoundary {
@@ -207,7 +209,9 @@ impl Log {
     /// Records the local start durably, if only the tier has the records below it.
     pub(super) fn record_local_start(&self) -> Result<(), LogError> {
         match self.tier_start {
-            Some(_) => self.timeline().write_local_start(self.log_start_offset),
+            Some(_) => self
+                .timeline()
+                .write_local_start(self.local_log_start_offset),
             None => Ok(()),
         }
     }

@@ -45,7 +45,7 @@ impl Log {
             return Ok(());
         }
         if let Some(log_start) = self.tier_start.filter(|start| *start < offset)
-            && offset < self.log_start_offset
+            && offset < self.local_log_start_offset
         {
             return self.restart_at_boundary(TierBoundary {
                 log_start,
@@ -64,7 +64,7 @@ impl Log {
         self.leave_journal()?;
         let cut = self.prepare_truncation(offset)?;
         self.timeline().truncate(cut.end)?;
-        if cut.end < self.log_start_offset {
+        if cut.end < self.local_log_start_offset {
             self.timeline().forget_local_start_above(cut.end)?;
         }
         let result = self.truncate_files(cut);
@@ -107,7 +107,7 @@ impl Log {
             return Err(self.out_of_range(offset));
         }
         if offset > self.start_with_tier() {
-            self.log_start_offset = self.log_start_offset.max(offset);
+            self.local_log_start_offset = self.local_log_start_offset.max(offset);
             self.set_tier_start(offset);
             self.epochs_version += u64::from(self.epochs.truncate_from_start(offset));
         }
@@ -117,7 +117,7 @@ impl Log {
     pub(super) fn segments_start(&self) -> Offset {
         self.segments
             .first()
-            .map_or(self.log_start_offset, |first| first.base_offset)
+            .map_or(self.local_log_start_offset, |first| first.base_offset)
     }
 
     pub(super) fn check_usable(&self) -> Result<(), LogError> {
@@ -131,7 +131,7 @@ impl Log {
     pub(super) fn out_of_range(&self, offset: Offset) -> LogError {
         LogError::OffsetOutOfRange {
             offset,
-            log_start_offset: self.log_start_offset,
+            log_start_offset: self.local_log_start_offset,
             log_end_offset: self.log_end_offset,
         }
     }
@@ -200,7 +200,7 @@ impl Log {
 
     /// Discards all in-memory state about offsets at or above `end`.
     fn forget_above(&mut self, end: Offset) {
-        self.log_start_offset = self.log_start_offset.min(end);
+        self.local_log_start_offset = self.local_log_start_offset.min(end);
         self.set_tier_start(self.start_with_tier());
         self.compacted_to = self.compacted_to.min(end);
         self.epochs_version += u64::from(self.epochs.truncate_from_end(end));
@@ -321,7 +321,7 @@ impl Log {
         // The producers' unwritten first batches may be in the part of the log that is skipped, so
         // stop expecting them.
         self.unwritten_firsts.clear();
-        self.log_start_offset = offset;
+        self.local_log_start_offset = offset;
         self.tier_start = None;
         self.log_end_offset = offset;
         self.tail.clear();

@@ -134,7 +134,7 @@ fn lost_files_of_aborted_transactions_are_found_again_in_the_log() {
 /// log, which caches the result. Returns the number of searches needed.
 fn found_without_waiting(world: &mut World) -> u32 {
     let log = world.log.as_mut().unwrap();
-    let (from, upper) = (log.log_start_offset(), log.log_end_offset());
+    let (from, upper) = (log.local_log_start_offset(), log.log_end_offset());
     let wanted = log.aborted_transactions(from, upper).unwrap();
     for searches in 0.. {
         let waited = world.disk.waiting_reads();
@@ -205,7 +205,7 @@ fn a_directory_of_garbage_is_an_error_or_a_log_but_never_a_panic() {
 /// Calls the methods of a log opened from a corrupt directory; all of them must return.
 fn use_everything(log: &mut Log, rng: &mut StdRng) {
     log.check_invariants();
-    let (start, end) = (log.log_start_offset().0, log.log_end_offset().0);
+    let (start, end) = (log.local_log_start_offset().0, log.log_end_offset().0);
     for _ in 0..20 {
         let from = Offset(rng.random_range(start..=end));
         if let Ok(read) = log.read(from, rng.random_range(0..5_000), Offset(end), true) {
@@ -236,7 +236,7 @@ fn a_directory_that_does_not_exist_is_an_empty_log() {
     let disk = Arc::new(MemoryDisk::new());
     let (log, report) = Log::open(disk, DIR, LogConfig::default(), open, 0).unwrap();
     assert_eq!(
-        (log.log_start_offset(), log.log_end_offset()),
+        (log.local_log_start_offset(), log.log_end_offset()),
         (Offset(3), Offset(3))
     );
     assert_eq!(report.lost_below_recovery_point, Some(Offset(5)));

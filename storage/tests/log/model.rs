@@ -57,7 +57,7 @@ fn random_step(world: &mut World, context: &str) {
         920..940 => world.bump_epoch(),
         940..960 => world.release(),
         960..975 => {
-            let start = world.log().log_start_offset().0;
+            let start = world.log().local_log_start_offset().0;
             let back = world.rng.random_range(0..20).min(end - start);
             expect(world.truncate(end - back), context);
         }
@@ -67,7 +67,7 @@ fn random_step(world: &mut World, context: &str) {
         }
         977..979 => {
             let log = world.log();
-            let (start, end) = (log.log_start_offset().0, log.log_end_offset().0);
+            let (start, end) = (log.local_log_start_offset().0, log.log_end_offset().0);
             let offset = world.rng.random_range(start..=end);
             expect(world.delete_start(offset), context);
         }
@@ -108,7 +108,7 @@ fn expect<E: std::error::Error>(result: Result<(), E>, context: &str) {
 
 fn read(world: &mut World, context: &str) {
     let log = world.log.as_ref().unwrap();
-    let (start, end) = (log.log_start_offset().0, log.log_end_offset().0);
+    let (start, end) = (log.local_log_start_offset().0, log.log_end_offset().0);
     // Read at the log end more often than elsewhere, to keep the tail cache enabled.
     let from = match world.rng.random_bool(0.5) {
         true => end,

@@ -341,7 +341,7 @@ impl Reader {
             // Read the end under the lock: everything below an older end may have been compacted
             // away.
             let end = shared.committed_end();
-            let start = log.log_start_offset().min(end);
+            let start = log.local_log_start_offset().min(end);
             let from = self.from(start, end);
             let size = self.rng.random_range(1..200_000);
             let read = match log.read(from, size, end, true) {
@@ -351,7 +351,7 @@ impl Reader {
                 }
                 read => read.unwrap(),
             };
-            assert!(from >= log.log_start_offset(), "{from} was deleted");
+            assert!(from >= log.local_log_start_offset(), "{from} was deleted");
             drop(log);
             std::thread::yield_now();
             let pieces: Vec<Vec<u8>> = read.data.iter().map(|data| self.fetch(data)).collect();
@@ -380,7 +380,7 @@ impl Reader {
             let log = shared.log.lock();
             let truncations = shared.truncations.load(Ordering::Relaxed);
             let end = log.log_end_offset();
-            let least = log.log_start_offset().0.max(end.0 - 60);
+            let least = log.local_log_start_offset().0.max(end.0 - 60);
             let from = Offset(self.rng.random_range(least..=end.0));
             let read = log.read(from, 160_000, end, true).unwrap();
             // A caught-up replica enables the tail cache for the next appends.

@@ -114,11 +114,11 @@ fn segments_go_when_their_youngest_record_is_too_old() {
     // Record 1 is as old as allowed, record 3 is younger.
     assert_eq!(retain(&mut log, by_age(900), 7, 1_000), []);
     assert_eq!(retain(&mut log, by_age(899), 7, 1_000), [Reason::Age]);
-    assert_eq!(log.log_start_offset(), Offset(2));
+    assert_eq!(log.local_log_start_offset(), Offset(2));
     assert_eq!(log.segment_count(), 3);
     let wanted = [Reason::Age, Reason::Age];
     assert_eq!(retain(&mut log, by_age(450), 7, 1_000), wanted);
-    assert_eq!(log.log_start_offset(), Offset(6));
+    assert_eq!(log.local_log_start_offset(), Offset(6));
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn what_is_younger_than_its_header_claims_stays() {
         checkpoint(&mut log);
         let wanted = [Reason::Age, Reason::Age];
         assert_eq!(retain(&mut log, by_age(100), 7, 1_000), wanted);
-        assert_eq!(log.log_start_offset(), Offset(4));
+        assert_eq!(log.local_log_start_offset(), Offset(4));
         assert_eq!(retain(&mut log, by_age(100), 7, 1_050), []);
         // The result is cached, so the segment is not scanned again.
         let again = log
@@ -172,9 +172,9 @@ fn segments_go_as_long_as_the_log_stays_as_large_as_asked() {
 fn nothing_at_or_above_the_high_watermark_goes() {
     let mut log = on_memory();
     assert_eq!(retain(&mut log, by_age(0), 3, 1_000_000), [Reason::Age]);
-    assert_eq!(log.log_start_offset(), Offset(2));
+    assert_eq!(log.local_log_start_offset(), Offset(2));
     assert_eq!(retain(&mut log, by_size(0), 6, 0).len(), 2);
-    assert_eq!(log.log_start_offset(), Offset(6));
+    assert_eq!(log.local_log_start_offset(), Offset(6));
 }
 
 #[test]
@@ -183,7 +183,7 @@ fn when_all_segments_are_too_old_the_active_one_is_sealed_and_goes_as_well() {
         let disk = Arc::new(MemoryDisk::new());
         let mut log = log(disk.clone(), |n| 100 * n);
         assert_eq!(retain(&mut log, retention, 7, 1_000_000).len(), 4);
-        assert_eq!(log.log_start_offset(), Offset(7));
+        assert_eq!(log.local_log_start_offset(), Offset(7));
         assert_eq!((log.size_bytes(), log.segment_count()), (0, 1));
         // An empty log is not rolled again and again.
         assert_eq!(retain(&mut log, retention, 7, 2_000_000), []);
@@ -198,7 +198,7 @@ fn when_all_segments_are_too_old_the_active_one_is_sealed_and_goes_as_well() {
         };
         let (again, report) = Log::open(disk, DIR, config(), open, 0).unwrap();
         assert!(report.damage.is_empty());
-        assert_eq!(again.log_start_offset(), Offset(7));
+        assert_eq!(again.local_log_start_offset(), Offset(7));
         assert_eq!(read_all(&again), read_all(&log));
     }
 }
@@ -212,7 +212,7 @@ fn segments_below_a_log_start_that_was_raised_go_whatever_the_policy_keeps() {
         retain(&mut log, keep, 7, 0),
         [Reason::LogStart, Reason::LogStart]
     );
-    assert_eq!(log.log_start_offset(), Offset(5), "inside a segment");
+    assert_eq!(log.local_log_start_offset(), Offset(5), "inside a segment");
     assert_eq!(log.segment_count(), 2);
     log.advance_log_start_offset(Offset(7)).unwrap();
     assert_eq!(retain(&mut log, keep, 7, 0), [Reason::LogStart]);
@@ -225,7 +225,7 @@ fn a_record_from_the_future_keeps_its_segment_and_those_behind_it() {
         if n == 2 { 1_000_000 } else { 100 * n }
     });
     assert_eq!(retain(&mut log, by_age(100), 7, 2_000), [Reason::Age]);
-    assert_eq!(log.log_start_offset(), Offset(2));
+    assert_eq!(log.local_log_start_offset(), Offset(2));
 }
 
 #[test]

@@ -442,7 +442,7 @@ impl World {
         // As in a broker, only committed records may be deleted.
         let offset = offset.min(self.flushed);
         let log = self.log();
-        let offset = Offset(offset).max(log.log_start_offset());
+        let offset = Offset(offset).max(log.local_log_start_offset());
         log.advance_log_start_offset(offset)?;
         self.saved.log_start_offset = offset;
         self.deleted = true;
@@ -480,7 +480,7 @@ impl World {
         assert_eq!(log.checkpointed_offset(), log.log_end_offset());
         self.flushed = self.model.end();
         self.saved.recovery_point = log.checkpointed_offset();
-        self.saved.log_start_offset = log.log_start_offset();
+        self.saved.log_start_offset = log.local_log_start_offset();
         if let Some(journaling) = &self.journaling {
             journaling.journal.close().map_err(|_| LogError::Poisoned)?;
         }
@@ -526,7 +526,7 @@ impl World {
             panic!(
                 "{context}: recovered {}..{end}, flushed to {flushed}, written {}..{}, {saved:?}, \
                  {report:?}, {:#?}",
-                self.log().log_start_offset(),
+                self.log().local_log_start_offset(),
                 self.model.start,
                 self.model.end(),
                 self.disk.list(DIR),
@@ -542,7 +542,7 @@ impl World {
     pub(crate) fn verify(&mut self, context: &str) {
         let log = self.log.as_ref().unwrap();
         log.check_invariants();
-        let (start, end) = (log.log_start_offset().0, log.log_end_offset().0);
+        let (start, end) = (log.local_log_start_offset().0, log.log_end_offset().0);
         assert_eq!(end, self.model.end(), "{context}");
         let first = self
             .model
@@ -574,7 +574,7 @@ impl World {
 
     fn verify_lookups(&mut self, context: &str, first: usize) {
         let log = self.log.as_ref().unwrap();
-        let start = log.log_start_offset().0;
+        let start = log.local_log_start_offset().0;
         let end = Offset(self.model.end());
         for _ in 0..8 {
             let Some(pick) = self
@@ -630,17 +630,17 @@ impl World {
         aborted.sort_unstable();
         let end = Offset(self.model.end());
         let stable = open.values().min().copied().unwrap_or(end.0);
-        let stable = stable.max(log.log_start_offset().0);
+        let stable = stable.max(log.local_log_start_offset().0);
         assert_eq!(log.last_stable_offset(end).0, stable, "{context}");
         let found = log
-            .aborted_transactions(log.log_start_offset(), end)
+            .aborted_transactions(log.local_log_start_offset(), end)
             .unwrap();
         let mut found: Vec<_> = found
             .iter()
             .map(|a| (a.first_offset.0, a.last_offset.0, a.producer_id.0))
             .collect();
         found.sort_unstable();
-        aborted.retain(|(_, last, _)| *last >= log.log_start_offset().0);
+        aborted.retain(|(_, last, _)| *last >= log.local_log_start_offset().0);
         assert_eq!(found, aborted, "{context}");
     }
 
@@ -677,7 +677,7 @@ pub(crate) fn bytes_of(read: &LogRead) -> Vec<u8> {
 /// From the log start to the log end.
 pub(crate) fn read_all(log: &Log) -> Vec<u8> {
     let mut bytes = Vec::new();
-    let mut from = log.log_start_offset();
+    let mut from = log.local_log_start_offset();
     while from < log.log_end_offset() {
         let read = log.read(from, 700, log.log_end_offset(), true).unwrap();
         assert!(read.next_offset > from, "a read makes progress");

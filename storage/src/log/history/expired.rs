@@ -49,7 +49,9 @@ impl Log {
     pub fn window_start(&self) -> Offset {
         let memory = self.timeline().memory.lock();
         let oldest = self.earlier(&memory).first().map(|bound| bound.below);
-        oldest.map_or(self.log_start_offset, |at| at.min(self.log_start_offset))
+        oldest.map_or(self.local_log_start_offset, |at| {
+            at.min(self.local_log_start_offset)
+        })
     }
 
     /// Returns the lowest offset needed for past states or by a reader in progress. Segments below
@@ -98,7 +100,7 @@ impl Log {
     /// Keeps the records from `start` on from being deleted until `until_ms`, for a state reader,
     /// if they still exist.
     pub fn pin(&self, start: Offset, until_ms: i64) {
-        if !(self.readable_from()..=self.log_start_offset).contains(&start) {
+        if !(self.readable_from()..=self.local_log_start_offset).contains(&start) {
             return;
         }
         let mut memory = self.timeline().memory.lock();

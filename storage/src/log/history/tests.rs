@@ -84,7 +84,7 @@ impl Story {
         self.disk.crash(crash);
         let open = OpenLog {
             recovery_point: self.log.checkpointed,
-            log_start_offset: self.log.log_start_offset,
+            log_start_offset: self.log.local_log_start_offset,
             clean: false,
             synced: false,
         };
@@ -143,7 +143,7 @@ impl Story {
     }
 
     fn reached(&self, time_ms: i64) -> Reached {
-        let log = self.log.log_start_offset..self.log.log_end_offset;
+        let log = self.log.local_log_start_offset..self.log.log_end_offset;
         self.log.timeline().reached(time_ms, log).unwrap()
     }
 
@@ -153,7 +153,7 @@ impl Story {
 
     /// Checks the log against `all`, which has each offset's time and whether it must be known.
     fn check(&self, all: &[(i64, bool)], rng: &mut StdRng) {
-        let (start, end) = (self.log.log_start_offset.0, self.log.log_end_offset.0);
+        let (start, end) = (self.log.local_log_start_offset.0, self.log.log_end_offset.0);
         let times = self.times(start..end);
         for (time, (truth, is_owed)) in times.iter().zip(&all[start as usize..]) {
             assert!(*time == Some(*truth) || (time.is_none() && !is_owed));
@@ -194,7 +194,8 @@ fn a_time_is_right_or_unknown_and_only_a_crash_loses_any() {
         let mut story = Story::new(config(true));
         let (mut all, mut written, mut synced) = (Vec::new(), 0, 0);
         for _ in 0..60 {
-            let some = rng.random_range(story.log.log_start_offset.0..=story.log.log_end_offset.0);
+            let some =
+                rng.random_range(story.log.local_log_start_offset.0..=story.log.log_end_offset.0);
             match rng.random_range(0..14) {
                 0..5 => (0..rng.random_range(1..600)).for_each(|_| {
                     story.now_ms += [-1, 0, 0, 300][rng.random_range(0..4)];
@@ -419,7 +420,7 @@ fn a_compacted_log_whose_start_was_not_saved_does_not_pass_for_whole() {
     let mut story = Story::new(config(true));
     story.log.truncate_fully_and_start_at(Offset(400)).unwrap();
     story.put(1, None);
-    (story.log.log_start_offset, story.log.checkpointed) = (Offset::ZERO, Offset::ZERO);
+    (story.log.local_log_start_offset, story.log.checkpointed) = (Offset::ZERO, Offset::ZERO);
     story.restart(Crash::Process);
     assert_eq!(story.window(), (401, Some(1_001)));
 }

@@ -90,7 +90,7 @@ impl Replica {
     }
 
     fn local(&self) -> Range<i64> {
-        self.log.log_start_offset.0..self.log.log_end_offset.0
+        self.log.local_log_start_offset.0..self.log.log_end_offset.0
     }
 
     /// Asserts that the log starts at 0, has every local record, and knows the epochs and the

@@ -51,7 +51,7 @@ impl World {
     /// Checks that below `to` only the last record of each key is left.
     pub(super) fn check_compacted(&mut self, to: i64, context: &str) {
         let now_ms = self.now_ms;
-        let start = self.with(|log| log.log_start_offset()).0;
+        let start = self.with(|log| log.local_log_start_offset()).0;
         let mut seen = BTreeMap::new();
         for (header, entries) in self.batches() {
             let expired = header.has_delete_horizon() && header.base_timestamp <= now_ms;
@@ -105,7 +105,7 @@ impl World {
     pub(super) fn verify(&mut self, context: &str) {
         let (start, end) = self.with(|log| {
             log.check_invariants();
-            (log.log_start_offset().0, log.log_end_offset().0)
+            (log.local_log_start_offset().0, log.log_end_offset().0)
         });
         assert_eq!(end, self.end, "{context}");
         let batches = self.batches();
@@ -172,7 +172,7 @@ impl World {
         batches: &[(BatchHeader, Vec<(i64, Entry)>)],
         context: &str,
     ) {
-        let (start, end) = self.with(|log| (log.log_start_offset(), log.log_end_offset()));
+        let (start, end) = self.with(|log| (log.local_log_start_offset(), log.log_end_offset()));
         let aborted = self
             .with(|log| log.aborted_transactions(start, end))
             .unwrap();

@@ -281,7 +281,7 @@ impl World {
     /// Simulates writing the broker's checkpoint files.
     pub(super) fn save(&mut self) {
         let (checkpointed, start, compacted) = self.with(|log| {
-            let start = log.log_start_offset();
+            let start = log.local_log_start_offset();
             (log.checkpointed_offset(), start, log.compacted_to())
         });
         self.saved.recovery_point = checkpointed;
@@ -422,7 +422,10 @@ impl World {
     }
 
     pub(super) fn delete_start(&mut self) {
-        let (start, flushed) = (self.with(|log| log.log_start_offset()).0, self.flushed);
+        let (start, flushed) = (
+            self.with(|log| log.local_log_start_offset()).0,
+            self.flushed,
+        );
         let offset = Offset(self.rng.random_range(start..=flushed.max(start)));
         self.saved.log_start_offset = offset;
         self.with(|log| log.advance_log_start_offset(offset))

@@ -327,7 +327,7 @@ fn state_of(log: &Log, topic_id: TopicId, end: Offset) -> Result<State, Violatio
         what: format!("a replica of {TOPIC} {what}"),
     };
     let mut state = State::new();
-    let mut offset = log.log_start_offset();
+    let mut offset = log.local_log_start_offset();
     while offset < end {
         let read = log.read(offset, 1, end, true);
         let read = read.map_err(|error| wrong(format!("cannot be read: {error}")))?;

@@ -73,7 +73,7 @@ impl World {
 
     fn restart(&mut self, crash: Crash, recovery_point: Offset) {
         self.disk.crash(crash);
-        let log_start_offset = self.log.log_start_offset();
+        let log_start_offset = self.log.local_log_start_offset();
         let open = OpenLog {
             recovery_point,
             log_start_offset,
@@ -86,7 +86,7 @@ impl World {
 
     /// A log on another disk that got the batches as a follower does.
     fn follower(&mut self) -> World {
-        let (disk, mut at) = (MemoryDisk::new(), self.log.log_start_offset());
+        let (disk, mut at) = (MemoryDisk::new(), self.log.local_log_start_offset());
         let mut log = Log::begin_copy(&self.log, Arc::new(disk.clone()), DIR, at).unwrap();
         let end = self.log.log_end_offset();
         while at < end {
