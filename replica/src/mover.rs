@@ -290,8 +290,8 @@ impl Move<'_> {
         while self.step(to, copy)? > 0 {}
         let now_ms = self.task.clock.wall_ms();
         self.partition.hand_over(copy, now_ms)?;
-        log_starts::put(to, &self.name, copy.start_with_tier())?;
-        if copy.start_with_tier() > Offset::ZERO {
+        log_starts::put(to, &self.name, copy.log_start_offset())?;
+        if copy.log_start_offset() > Offset::ZERO {
             // A startup accepts the new entry only together with its topic id.
             self.task.log_starts.write(to)?;
         }

@@ -921,7 +921,7 @@ impl Inner {
 
     fn log_start_offset(&self) -> Option<Offset> {
         match &self.slot {
-            LogSlot::Open(log) => Some(log.start_with_tier()),
+            LogSlot::Open(log) => Some(log.log_start_offset()),
             _ => None,
         }
     }
@@ -958,7 +958,7 @@ fn copy_of(error: &std::io::Error) -> std::io::Error {
 fn checkpoint_marks(log: &Log, state: &PartitionState) -> CheckpointOffsets {
     CheckpointOffsets {
         recovery_point: log.checkpointed_offset(),
-        log_start_offset: log.start_with_tier(),
+        log_start_offset: log.log_start_offset(),
         high_watermark: state.high_watermark(),
         compacted_to: log.compacted_to(),
     }

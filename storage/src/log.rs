@@ -348,7 +348,7 @@ impl Log {
         self.config = config;
     }
 
-    /// The first offset that is read from this disk; see also [`Log::start_with_tier`].
+    /// The first offset that is read from this disk; see also [`Log::log_start_offset`].
     pub fn local_log_start_offset(&self) -> Offset {
         self.local_log_start_offset
     }

@@ -406,7 +406,7 @@ fn a_crash_during_the_move_of_a_tiered_replica_keeps_its_log_start_and_its_recor
             disk.crash(Crash::PowerLossOfAllUnsynced);
         }
         let again = TestBroker::recovered(&test.disks, test.image());
-        let start = partition(&again).with_log(|log| log.start_with_tier());
+        let start = partition(&again).with_log(|log| log.log_start_offset());
         assert_eq!(start.unwrap(), Offset::ZERO, "after {count}");
         assert_eq!(values(&again), [6, 7, 8].map(value), "after {count}");
         if is_done {

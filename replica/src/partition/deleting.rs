@@ -79,7 +79,7 @@ impl Partition {
             return;
         };
         let mut start = deleted_below(log, deleted);
-        let rises_from = log.start_with_tier();
+        let rises_from = log.log_start_offset();
         if inner.check_leads().is_ok() {
             // Only committed records are deleted, but a new leader may not know that yet.
             let readable = inner.state.raise_high_watermark(start);

@@ -85,7 +85,7 @@ impl Partition {
             let offset = log.log_end_offset();
             let epochs = log.leader_epochs();
             let last = Offset(offset.0 - 1);
-            let has_records = last >= log.start_with_tier();
+            let has_records = last >= log.log_start_offset();
             let last_epoch = has_records.then(|| epochs.epoch_of(last)).flatten();
             Ok((!inner.state.is_led_here()).then(|| FollowFrom {
                 offset,
@@ -218,7 +218,7 @@ impl Partition {
             self.fetches.lock().fire_all(&mut effects.fetches);
         }
         let start = leader.log_start_offset.min(log.log_end_offset());
-        if start > log.start_with_tier() {
+        if start > log.log_start_offset() {
             log.advance_log_start_offset(start)?;
             self.fire_fetches(effects);
         }

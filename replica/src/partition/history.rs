@@ -101,7 +101,7 @@ impl Partition {
                 Isolation::State => log.readable_from(),
                 _ => log.local_log_start_offset(),
             };
-            Ok(Some(log.start_with_tier()..end).filter(|offsets| !offsets.is_empty()))
+            Ok(Some(log.log_start_offset()..end).filter(|offsets| !offsets.is_empty()))
         })
     }
 

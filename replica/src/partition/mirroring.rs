@@ -135,9 +135,9 @@ impl Partition {
         let keeps =
             inner.config.state_window_ms > 0 && !inner.config.is_being_restored && !at.is_lost;
         let log = inner.log_mut()?;
-        let rises = start > log.start_with_tier();
+        let rises = start > log.log_start_offset();
         log.advance_log_start_offset(start)?;
-        let start = log.start_with_tier();
+        let start = log.log_start_offset();
         if keeps && rises {
             self.note_expiry(inner);
         } else if let Some(append_metadata) =

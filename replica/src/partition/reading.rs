@@ -674,7 +674,7 @@ impl Inner {
             "the last stable offset must be between the log start offset and the high watermark"
         );
         Ok(Watermarks {
-            log_start_offset: log.start_with_tier(),
+            log_start_offset: log.log_start_offset(),
             high_watermark,
             last_stable_offset,
             log_end_offset: log.log_end_offset(),
@@ -706,6 +706,6 @@ pub(super) fn diverging(log: &Log, from: &ReadFrom) -> Option<(LeaderEpoch, Offs
     }
     let (epoch, end) = log
         .end_offset_for_epoch(from.last_fetched_epoch)
-        .unwrap_or_else(|| (LeaderEpoch::NONE, log.start_with_tier()));
+        .unwrap_or_else(|| (LeaderEpoch::NONE, log.log_start_offset()));
     (epoch < from.last_fetched_epoch || end < from.offset).then_some((epoch, end))
 }

@@ -159,7 +159,7 @@ impl Partition {
         if local_start > state.covered_to() && local_start <= state.index.dropped_to {
             start = start.max(local_start);
         }
-        let rises = start > log.start_with_tier();
+        let rises = start > log.log_start_offset();
         inner.is_behind_tier = is_behind;
         if rises
             && let Ok(log) = inner.log_mut()

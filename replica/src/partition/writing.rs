@@ -401,7 +401,7 @@ impl Partition {
             base_offset: done.base_offset,
             commit_condition,
             log_append_time_ms: done.log_append_time_ms,
-            log_start_offset: inner.log()?.start_with_tier(),
+            log_start_offset: inner.log()?.log_start_offset(),
             is_committed,
             flush,
             write_back: done.write_back.map(|work| inner.write_back_of(work)),

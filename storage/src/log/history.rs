@@ -119,7 +119,7 @@ impl Log {
         stable_end: Offset,
         now_ms: i64,
     ) -> Option<WindowBound> {
-        let start = self.start_with_tier();
+        let start = self.log_start_offset();
         (noted.below != start).then(|| WindowBound {
             below: start,
             cut: stable_end.max(start),

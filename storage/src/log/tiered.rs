@@ -1,7 +1,7 @@
 //! The part of a log that only the remote tier has.
 //!
 //! [`Log::local_log_start_offset`] is the first offset on this disk, which Kafka calls the local log
-//! start offset. [`Log::start_with_tier`] is the first offset that clients can read. Leader epochs,
+//! start offset. [`Log::log_start_offset`] is the first offset that clients can read. Leader epochs,
 //! the state window and the checkpoint of log start offsets refer to the latter.
 //!
 //! The log does not know what the tier has. The caller proves that before it advances the local
@@ -61,7 +61,7 @@ pub struct TailSize {
 impl Log {
     /// Returns the first offset that clients can read, from the tier or from this disk.
     #[inline]
-    pub fn start_with_tier(&self) -> Offset {
+    pub fn log_start_offset(&self) -> Offset {
         self.tier_start.unwrap_or(self.local_log_start_offset)
     }
 
@@ -76,7 +76,7 @@ impl Log {
     ///
     /// [`Timeline::write_local_start`]: super::Timeline::write_local_start
     pub fn advance_local_start(&mut self, offset: Offset) {
-        let start = self.start_with_tier();
+        let start = self.log_start_offset();
         if offset > self.local_log_start_offset && self.segment_at(offset).is_some() {
             self.local_log_start_offset = offset;
             self.set_tier_start(start);
@@ -85,7 +85,7 @@ impl Log {
 
     /// Advances both starts of a copy to those of its original.
     pub fn adopt_starts_of(&mut self, original: &Log) -> Result<(), LogError> {
-        let start = original.start_with_tier();
+        let start = original.log_start_offset();
         self.advance_log_start_offset(start)?;
         if original.tier_start.is_some() {
             self.local_log_start_offset = self
@@ -178,7 +178,7 @@ impl Log {
             log.set_tier_start(boundary.log_start);
             log.epochs = boundary.epochs;
             log.epochs.truncate_from_end(offset);
-            log.epochs.truncate_from_start(log.start_with_tier());
+            log.epochs.truncate_from_start(log.log_start_offset());
             log.producers = snapshot::decode(&boundary.producers, offset).unwrap_or_default();
             // Recovery accepts a first segment above the checkpointed start because of this
             // snapshot, so the snapshot is written before the segment is created.

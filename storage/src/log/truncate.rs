@@ -106,7 +106,7 @@ impl Log {
         if offset > self.log_end_offset {
             return Err(self.out_of_range(offset));
         }
-        if offset > self.start_with_tier() {
+        if offset > self.log_start_offset() {
             self.local_log_start_offset = self.local_log_start_offset.max(offset);
             self.set_tier_start(offset);
             self.epochs_version += u64::from(self.epochs.truncate_from_start(offset));
@@ -201,7 +201,7 @@ impl Log {
     /// Discards all in-memory state about offsets at or above `end`.
     fn forget_above(&mut self, end: Offset) {
         self.local_log_start_offset = self.local_log_start_offset.min(end);
-        self.set_tier_start(self.start_with_tier());
+        self.set_tier_start(self.log_start_offset());
         self.compacted_to = self.compacted_to.min(end);
         self.epochs_version += u64::from(self.epochs.truncate_from_end(end));
         self.tail.clear();

@@ -68,7 +68,7 @@ impl Log {
     /// Returns how far back the log reaches. `stable_end` is the highest offset at which a state
     /// can be read.
     pub fn kept(&self, stable_end: Offset, now_ms: i64) -> Kept {
-        let readable_from = self.readable_from().min(self.start_with_tier());
+        let readable_from = self.readable_from().min(self.log_start_offset());
         let memory = self.timeline().memory.lock();
         let unnoted = self.unnoted_deletion(memory.deletion, stable_end, now_ms);
         let oldest = unnoted.or_else(|| self.earlier(&memory).first().copied());
@@ -87,7 +87,7 @@ impl Log {
     /// else the oldest known one.
     pub fn start_after(&self, has_happened: impl Fn(&WindowBound) -> bool) -> Offset {
         let memory = self.timeline().memory.lock();
-        let start = self.start_with_tier();
+        let start = self.log_start_offset();
         if memory.deletion.below != start || has_happened(&memory.deletion) {
             return start;
         }

@@ -98,7 +98,7 @@ impl Replica {
     #[track_caller]
     fn assert_whole(&self, case: &str) {
         let log = &self.log;
-        assert_eq!(log.start_with_tier(), Offset::ZERO, "{case}");
+        assert_eq!(log.log_start_offset(), Offset::ZERO, "{case}");
         for offset in self.local() {
             let first = Log::first_batch_offset(&self.read(offset, 1));
             assert_eq!(first, Some(Offset(offset)), "{case}");
@@ -178,7 +178,7 @@ fn the_log_start_rises_through_the_tier_into_the_local_segments() {
     for (start, local_start) in [(15, 30), (30, 30), (35, 35)] {
         replica.log.advance_log_start_offset(Offset(start)).unwrap();
         for _ in 0..2 {
-            assert_eq!(replica.log.start_with_tier(), Offset(start));
+            assert_eq!(replica.log.log_start_offset(), Offset(start));
             assert_eq!(replica.local(), local_start..50);
             let first = replica.log.leader_epochs().entries()[0];
             assert_eq!(first.start_offset, Offset(start));
@@ -245,7 +245,7 @@ fn a_crash_during_a_restart_at_a_boundary_leaves_a_prefix_of_the_log() {
                     assert_eq!(replica.local(), 80..85, "{case}");
                     replica.assert_whole(case);
                 }
-                assert_eq!(replica.log.start_with_tier(), Offset::ZERO, "{case}");
+                assert_eq!(replica.log.log_start_offset(), Offset::ZERO, "{case}");
             },
         );
     }
@@ -260,7 +260,7 @@ fn records_below_a_former_local_start_survive_a_crash() {
     for change in changes {
         let mut replica = Replica::released();
         change(&mut replica.log);
-        assert_eq!(replica.log.start_with_tier(), Offset::ZERO);
+        assert_eq!(replica.log.log_start_offset(), Offset::ZERO);
         replica.fill(15);
         replica.crash(Crash::PowerLossOfAllUnsynced);
         assert_eq!(replica.local(), 10..15);
@@ -300,7 +300,7 @@ fn a_copy_in_another_directory_keeps_both_starts_across_a_crash() {
     copy.assert_whole("copied");
     copy.crash(Crash::PowerLossOfAllUnsynced);
     assert_eq!(copy.local(), 30..50);
-    assert_eq!(copy.log.start_with_tier(), Offset::ZERO);
+    assert_eq!(copy.log.log_start_offset(), Offset::ZERO);
     assert_eq!(copy.log.leader_epochs(), original.log.leader_epochs());
 }
 
