@@ -1,6 +1,6 @@
 # The image: one stage builds, a slim Debian runs. Built from the root of the clone:
 #
-#   docker build -f docker/Dockerfile -t ottla .
+#   docker build -f docker/Dockerfile --build-arg OTTLA_COMMIT=$(git rev-parse --short=8 HEAD) -t ottla .
 #
 # The runtime stage keeps `bash` and `sed`, because test modules written for Kafka's image start it
 # through their own shell script. cli/tests/image.rs checks this file against the code, and
@@ -13,6 +13,8 @@ COPY scripts scripts
 RUN scripts/setup
 COPY . .
 ENV OTTLA_CACHE=/cache
+# The commit that --version prints. The build context has no git history.
+ARG OTTLA_COMMIT
 RUN scripts/build && install -D /cache/target/release/ottla /out/ottla
 
 FROM debian:bookworm-slim

@@ -16,6 +16,7 @@ mod progress;
 mod record_format;
 mod registry;
 mod tips;
+mod version;
 
 use std::process::ExitCode;
 
@@ -34,7 +35,8 @@ use fault::{Fault, Outcome};
 
 /// A Kafka wire-protocol compatible, distributed commit log.
 #[derive(Debug, Parser)]
-#[command(name = "ottla", version, propagate_version = true, after_help = scripts::overview())]
+#[command(name = "ottla", after_help = scripts::overview())]
+#[command(version = version::long(), propagate_version = true)]
 struct Cli {
     #[command(flatten)]
     client: ClientArgs,

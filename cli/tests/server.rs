@@ -220,3 +220,21 @@ fn no_empty_folder_is_begun_beside_the_one_that_kafka_made_of_its_name() {
     let adopt = format!("ottla storage adopt {}", meant.display());
     assert!(said.contains(&adopt), "{said}");
 }
+
+#[test]
+fn the_version_names_the_commit_and_the_feature_level() {
+    let output = Command::new(OTTLA).arg("--version").output().unwrap();
+    let commit = env!("OTTLA_COMMIT");
+    assert_eq!(
+        String::from_utf8(output.stdout).unwrap(),
+        format!(
+            "ottla 0.4.0 (commit {commit}, feature level 2)
+"
+        )
+    );
+    let is_clone = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../.git")
+        .exists();
+    let is_hash = commit.len() >= 8 && commit.bytes().all(|it| it.is_ascii_hexdigit());
+    assert!(is_hash || !is_clone, "{commit}");
+}

@@ -2,8 +2,8 @@
 //!
 //! A node that does not announce the feature runs level 0. Anything that such a node could not read
 //! is used only after the level that introduced it has been finalised. Records and commands name
-//! their levels here and `raft/versions.rs` enforces them; `docs/contributing/feature-levels.md` lists the levels of
-//! private tags and files.
+//! their levels here and `raft/versions.rs` enforces them; `docs/contributing/feature-levels.md`
+//! lists the levels of private tags and files.
 
 use std::fmt;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub const OTTLA_VERSION: &str = "ottla.version";
 pub struct Level(pub i16);
 
 impl Level {
-    /// The formats that the first release with clusters (46b5426) can read, or safely ignores.
+    /// The formats that the first release with clusters (0.2.0) can read, or safely ignores.
     pub const BASE: Level = Level(0);
     /// From this level on, deleted topics and unclean elections are recorded in the metadata, and
     /// the cuts of state queries are based on append times.
@@ -170,10 +170,19 @@ impl Version {
         }
     }
 
+    /// The number of the release, for people. Release 0.3.0 announces itself as 0.1.0, and no other
+    /// release announces that number.
+    pub fn number(&self) -> &str {
+        match &*self.release {
+            "0.1.0" => "0.3.0",
+            number => number,
+        }
+    }
+
     /// The version of a node that announces none.
     pub fn unannounced() -> Version {
         Version {
-            release: Arc::from("46b5426"),
+            release: Arc::from("0.2.0"),
             min: Level::BASE,
             max: Level::BASE,
         }

@@ -40,7 +40,7 @@ const API_TIMEOUT_MS: u32 = 60_000;
 #[derive(Debug, Parser)]
 #[command(
     multicall = true,
-    version,
+    version = crate::version::long(),
     propagate_version = true,
     disable_help_subcommand = true
 )]

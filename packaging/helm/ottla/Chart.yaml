@@ -2,5 +2,5 @@ apiVersion: v2
 name: ottla
 description: A cluster of Ottla brokers, which speak the protocol of Apache Kafka
 type: application
-version: 0.1.0
-appVersion: 0.1.0
+version: 0.4.0
+appVersion: 0.4.0

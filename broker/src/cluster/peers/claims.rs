@@ -2,7 +2,7 @@
 //!
 //! A node forms such a cluster if it has lost its disk and its quorum cannot reach it in time. The
 //! evidence is the `Greeting` of a peer, so it comes only from nodes that this node has admitted or
-//! is configured to connect to. It uses no field that release 2d29d3fe lacks.
+//! is configured to connect to. It uses no field that release 0.3.0 lacks.
 //!
 //! A voter that was merely away must never stop a healthy node. A sole voter's log has everything
 //! that its cluster has ever committed, so it can judge any peer at once. One of several voters may

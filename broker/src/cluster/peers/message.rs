@@ -56,19 +56,19 @@ pub struct Greeting {
     #[serde(default)]
     pub heartbeat: Option<Heartbeat>,
     /// The end of the node's metadata log, present once its controller is running. Nodes of release
-    /// 46b5426 ignore it.
+    /// 0.2.0 ignore it.
     #[serde(default)]
     pub log_end: Option<LogEnd>,
     #[serde(default = "Version::unannounced")]
     pub version: Version,
-    /// Absent from nodes of release 46b5426, which also ignore it.
+    /// Absent from nodes of release 0.2.0, which also ignore it.
     #[serde(default)]
     pub settings: Option<QuorumSettings>,
     /// The addresses of the voters that the node knows from its metadata.
     #[serde(default)]
     pub voter_addresses: Vec<(BrokerId, ControllerAddress)>,
     /// The epoch of this process's registration, or [`NOT_REGISTERED`]. Absent from nodes of
-    /// release 2d29d3fe and earlier, which also ignore it.
+    /// release 0.3.0 and earlier, which also ignore it.
     #[serde(default)]
     pub broker_epoch: Option<BrokerEpoch>,
 }
@@ -105,7 +105,8 @@ impl Greeting {
     /// Rejects a node that does not support the finalised level, because it must neither vote nor
     /// lead. The error is sent to that node.
     pub fn check_level(&self, finalized: Level) -> Result<(), String> {
-        let Version { release, min, max } = &self.version;
+        let Version { min, max, .. } = &self.version;
+        let release = self.version.number();
         if self.version.supports(finalized) {
             return Ok(());
         }

@@ -124,9 +124,7 @@ impl Status {
         if let Some(fault) = failure.filter(|_| !status.nodes.values().any(|n| n.is_running)) {
             return Err(fault);
         }
-        log_notice(
-            "no broker reports its version: the brokers run Ottla 46b5426, or are not Ottla",
-        );
+        log_notice("no broker reports its version: the brokers run Ottla 0.2.0, or are not Ottla");
         let voters = quorum(cluster).into_iter().flat_map(|q| q.current_voters);
         let voters = voters.map(|voter| voter.replica_id.0);
         for node in voters.chain(fenced(cluster)?) {
@@ -181,7 +179,7 @@ impl Status {
             };
             let version = node.version.as_ref();
             "node" => node.node,
-            "release" => version.map(|version| &*version.release),
+            "release" => version.map(Version::number),
             "max_level" => version.map(|version| version.max),
             "status" => status,
         };

@@ -72,5 +72,13 @@ fn a_node_that_announces_no_version_is_refused_once_a_level_is_finalised() {
     let greeting: Greeting = serde_json::from_value(json["Greeting"].clone()).unwrap();
     assert_eq!(greeting.check_level(Level::BASE), Ok(()));
     let refusal = greeting.check_level(Level::HISTORY).unwrap_err();
-    assert!(refusal.contains("node 2 has release 46b5426"), "{refusal}");
+    assert!(refusal.contains("node 2 has release 0.2.0"), "{refusal}");
+}
+
+#[test]
+fn a_refusal_names_release_0_3_0_although_it_announces_0_1_0() {
+    let (_, json) = lines().nth(1).unwrap();
+    let greeting: Greeting = serde_json::from_value(json["Greeting"].clone()).unwrap();
+    let refusal = greeting.check_level(Level(2)).unwrap_err();
+    assert!(refusal.contains("node 2 has release 0.3.0"), "{refusal}");
 }
