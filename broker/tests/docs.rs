@@ -5,6 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use ottla_broker::api;
+use ottla_protocol::health::{CLIENT_KINDS, NODE_KINDS};
 
 /// Compares a page with the generated text, or rewrites it if `UPDATE` is set.
 fn check(page: &str, generated: &str) {
@@ -41,6 +42,15 @@ fn the_page_of_the_metrics_equals_its_table() {
 #[test]
 fn the_page_of_the_protocol_equals_its_table() {
     check("apis.md", &api::document::page());
+}
+
+#[test]
+fn every_health_id_is_on_the_troubleshooting_page() {
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operate/troubleshooting.md");
+    let page = fs::read_to_string(page).expect("the page");
+    for kind in NODE_KINDS.iter().chain(CLIENT_KINDS) {
+        assert!(page.contains(&format!("`{}`", kind.id)), "{}", kind.id);
+    }
 }
 
 #[test]

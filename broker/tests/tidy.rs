@@ -97,6 +97,37 @@ fn links_lead_to_files_and_headings_that_exist() {
     assert_eq!(found, ["docs/lost.md: #b", "docs/lost.md: e.md"]);
 }
 
+#[test]
+fn only_the_upgrade_page_names_the_commits_of_releases() {
+    let names_one = |line: &str| {
+        let commits = ["c884998", "46b5426", "2d29d3f"];
+        commits.iter().any(|commit| line.contains(commit))
+    };
+    let mut found = Vec::new();
+    for file in files(&[".md"]) {
+        if file.path != "docs/operate/upgrade.md" {
+            found.extend(lines_where(&file.path, &file.text, names_one));
+        }
+    }
+    expect_none(&found, "Name the version");
+}
+
+#[test]
+fn the_index_links_to_every_page_of_the_manual() {
+    let index = fs::read_to_string(root().join("docs/README.md")).expect("the index is there");
+    let mut unlisted = Vec::new();
+    for file in files(&[".md"]) {
+        if let Some(page) = file.path.strip_prefix("docs/")
+            && page != "README.md"
+            && !page.starts_with("contributing/")
+            && !index.contains(&format!("]({page}"))
+        {
+            unlisted.push(file.path);
+        }
+    }
+    expect_none(&unlisted, "Add the page to docs/README.md");
+}
+
 /// Two ADRs written at the same time can easily get the same number.
 #[test]
 fn decisions_are_numbered_without_repetition() {

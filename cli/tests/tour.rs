@@ -1,9 +1,9 @@
-//! The first ten minutes of the README and the examples of `docs/use/command-line.md` and
-//! `docs/use/state.md`, executed as they are written there.
+//! Runs the `console` blocks of the README and the manual as they are written there.
 //!
-//! Lines that begin with `$ ` are run by one shell against a fresh `ottla dev`; the lines below
-//! them must come out, where `...` is any text. Another block is a file whose name its first line
-//! says; `py` is the environment of Python that `scripts/clients` makes.
+//! Lines that begin with `$ ` are run by one shell against a fresh `ottla dev`. The lines below
+//! them must be printed, where `...` is any text. A block whose first line is `# FILENAME` is
+//! written to that file, and other blocks are not run. `py` is the Python environment that
+//! `scripts/clients` makes.
 //!
 //! A command that ends in `# fails` must exit with an error. A line `<!-- test: COMMAND -->`
 //! between two blocks is a step that readers do not see, such as a wait; it must print nothing.
@@ -17,28 +17,59 @@ use std::process::Command;
 use regex::Regex;
 
 use ottla_testkit::dev::Broker;
+use ottla_testkit::ports::free_ports;
 
 use crate::{OTTLA, free_port};
 
-const README: &str = include_str!("../../README.md");
-const EXAMPLES: &str = include_str!("../../docs/use/command-line.md");
-/// `compat-tests/tests/operations.rs` runs this page on a cluster.
-const OPERATIONS: &str = include_str!("../../docs/operate/operations.md");
-const STATE: &str = include_str!("../../docs/use/state.md");
-const FOLDS: &str = include_str!("../../docs/use/folds.md");
-const REWIND: &str = include_str!("../../docs/use/rewind.md");
-const COLUMNS: &str = include_str!("../../docs/reference/columns.md");
-const TABLES: &str = include_str!("../../docs/use/tables.md");
-const BACKUP: &str = include_str!("../../docs/operate/backup.md");
-const RESTORE: &str = include_str!("../../docs/operate/restore.md");
-const QUEUES: &str = include_str!("../../docs/use/queues.md");
-const LINKS: &str = include_str!("../../docs/operate/links.md");
-const SCHEMAS: &str = include_str!("../../docs/use/schema-tools.md");
-const SECURED: &str = include_str!("../../docs/operate/security/start.md");
-const SECURITY: &str = concat!(
-    include_str!("../../docs/operate/security/users.md"),
-    include_str!("../../docs/operate/security/quotas.md")
-);
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+
+/// Declares a test for each page, and lists the pages in `RUN_HERE`.
+macro_rules! pages {
+    ($($test:ident: $page:literal $run:ident;)*) => {
+        const RUN_HERE: &[&str] = &[$($page),*];
+        $(#[test]
+        fn $test() {
+            $run(&steps($page));
+        })*
+    };
+}
+
+pages! {
+    readme: "README.md" with_broker;
+    operate_backup: "docs/operate/backup.md" with_broker;
+    operate_disks: "docs/operate/disks.md" with_broker;
+    operate_durability: "docs/operate/durability.md" with_broker;
+    operate_links: "docs/operate/links.md" with_broker;
+    operate_monitoring: "docs/operate/monitoring.md" with_broker;
+    operate_restore: "docs/operate/restore.md" with_broker;
+    operate_security: "docs/operate/security.md" with_broker;
+    operate_security_quotas: "docs/operate/security/quotas.md" with_broker;
+    operate_security_tls: "docs/operate/security/tls.md" with_broker;
+    operate_security_users: "docs/operate/security/users.md" with_broker;
+    operate_troubleshooting: "docs/operate/troubleshooting.md" with_broker;
+    reference_columns: "docs/reference/columns.md" with_broker;
+    reference_state: "docs/reference/state.md" with_broker;
+    start_from_kafka: "docs/start/from-kafka.md" with_broker;
+    start_local_cluster: "docs/start/local-cluster.md" without_broker;
+    start_tutorial: "docs/start/tutorial.md" with_broker;
+    use_clients: "docs/use/clients.md" with_broker;
+    use_command_line: "docs/use/command-line.md" with_broker;
+    use_folds: "docs/use/folds.md" with_broker;
+    use_queues: "docs/use/queues.md" with_broker;
+    use_rewind: "docs/use/rewind.md" with_broker;
+    use_schemas: "docs/use/schemas.md" with_broker;
+    use_state: "docs/use/state.md" with_broker;
+    use_tables: "docs/use/tables.md" with_tables;
+}
+
+const RUN_ELSEWHERE: &[&str] = &[
+    // By `compat-tests/tests/operations.rs`, on a cluster.
+    "docs/operate/operations.md",
+    // By `cli/tests/http.rs`.
+    "docs/reference/http.md",
+    "docs/reference/schema-registry.md",
+    "docs/use/http.md",
+];
 
 enum Step {
     /// A command and its expected output lines.
@@ -47,34 +78,23 @@ enum Step {
     Program(String, String),
 }
 
-/// Returns the steps in the code blocks of the README's tour, in order.
-fn tour() -> Vec<Step> {
-    let (_, rest) = README
-        .split_once("<!-- tour -->")
-        .expect("the README marks its tour");
-    let (tour, _) = rest
-        .split_once("<!-- end of the tour -->")
-        .expect("the README marks the end of its tour");
-    steps(tour)
-}
-
 fn steps(page: &str) -> Vec<Step> {
+    let text = std::fs::read_to_string(Path::new(ROOT).join(page)).unwrap();
     let hidden = Regex::new("(?m)^<!-- test: (.*) -->$").unwrap();
-    let page = hidden.replace_all(page, "```console\n$$ ${1}\n```");
+    let text = hidden.replace_all(&text, "```console\n$$ ${1}\n```");
+    let file_name = Regex::new(r"^# (\S+)\n").unwrap();
     let mut steps = Vec::new();
-    for block in page.split("```").skip(1).step_by(2) {
-        let (language, text) = block.split_once('\n').unwrap();
-        match language {
-            "console" => steps.extend(commands(text)),
-            "python" | "yaml" | "toml" | "properties" => {
-                let name = text.lines().next().and_then(|line| line.strip_prefix("# "));
-                let name = name.expect("a program says what its file is called");
-                steps.push(Step::Program(name.to_owned(), text.to_owned()));
+    for block in text.split("```").skip(1).step_by(2) {
+        match block.split_once('\n').unwrap() {
+            ("console", text) => steps.extend(commands(text)),
+            ("python" | "yaml" | "toml" | "properties", text) => {
+                let name = file_name.captures(text);
+                steps.extend(name.map(|it| Step::Program(it[1].to_owned(), text.to_owned())));
             }
-            other => panic!("nobody runs a block of {other:?}"),
+            _ => {}
         }
     }
-    assert!(steps.len() >= 10, "the tour shows something");
+    assert!(!steps.is_empty(), "{page} has no commands");
     steps
 }
 
@@ -96,86 +116,25 @@ fn python() -> PathBuf {
 }
 
 #[test]
-fn every_command_of_the_tour_prints_what_the_readme_shows() {
-    execute(&tour());
-}
-
-#[test]
-fn every_example_prints_what_its_page_shows() {
-    execute(&steps(EXAMPLES));
-}
-
-#[test]
-fn every_command_of_the_page_on_states_prints_what_it_shows() {
-    execute(&steps(STATE));
-}
-
-#[test]
-fn every_command_of_the_pages_on_users_and_quotas_prints_what_they_show() {
-    execute(&steps(SECURITY));
-}
-
-#[test]
-fn every_command_of_the_page_on_folds_prints_what_it_shows() {
-    execute(&steps(FOLDS));
-}
-
-#[test]
-fn every_command_of_the_page_on_columns_prints_what_it_shows() {
-    execute(&steps(COLUMNS));
-}
-
-#[test]
-fn every_command_of_the_page_on_tables_prints_what_it_shows() {
-    let folder = tempfile::tempdir().unwrap();
-    let url = format!("ottla.table.url={}/tables", folder.path().display());
-    execute_with(&steps(TABLES), &[&url]);
-}
-
-#[test]
-fn every_command_of_the_page_on_rewinding_prints_what_it_shows() {
-    execute(&steps(REWIND));
-}
-
-#[test]
-fn the_page_from_nothing_to_a_secured_broker_ends_with_a_scrape_by_prometheus() {
-    execute(&steps(SECURED));
-}
-
-#[test]
-fn every_command_of_the_page_on_schemas_prints_what_it_shows() {
-    execute(&steps(SCHEMAS));
-}
-
-#[test]
-fn every_command_of_the_page_on_backups_prints_what_it_shows() {
-    execute(&steps(BACKUP));
-}
-
-#[test]
-fn every_command_of_the_page_on_queues_prints_what_it_shows() {
-    execute(&steps(QUEUES));
-}
-
-#[test]
-fn every_command_of_the_page_on_links_prints_what_it_shows() {
-    execute(&steps(LINKS));
-}
-
-#[test]
-fn every_command_of_the_page_on_restores_prints_what_it_shows() {
-    execute(&steps(RESTORE));
+fn every_page_with_a_console_block_is_run() {
+    let mut grep = Command::new("grep");
+    let grep = grep.args(["-rl", "^```console", "README.md", "docs"]);
+    let found = String::from_utf8(grep.current_dir(ROOT).output().unwrap().stdout).unwrap();
+    let mut found = Vec::from_iter(found.lines());
+    let mut listed = [RUN_HERE, RUN_ELSEWHERE].concat();
+    found.sort_unstable();
+    listed.sort_unstable();
+    assert_eq!(found, listed);
 }
 
 #[test]
 fn every_command_has_an_example() {
     let mut commands = crate::tree::commands("");
     assert!(commands.len() > 50, "{commands:?}");
-    for step in [
-        EXAMPLES, QUEUES, LINKS, BACKUP, RESTORE, STATE, SCHEMAS, SECURITY, OPERATIONS, TABLES,
-    ]
-    .into_iter()
-    .flat_map(steps)
+    for step in RUN_HERE
+        .iter()
+        .chain(RUN_ELSEWHERE)
+        .flat_map(|it| steps(it))
     {
         if let Step::Shell(line, _) = step {
             let calls = |name: &String| [format!("ottla {name} "), format!("{name}.sh ")];
@@ -188,7 +147,7 @@ fn every_command_has_an_example() {
     }
     assert!(
         commands.is_empty(),
-        "not in docs/use/command-line.md: {commands:?}"
+        "no page has an example of: {commands:?}"
     );
 }
 
@@ -211,27 +170,59 @@ fn needs(steps: &[Step]) -> Vec<Need> {
     called.map(|(_, need)| need).collect()
 }
 
-fn execute(steps: &[Step]) {
-    execute_with(steps, &[]);
+fn with_broker(steps: &[Step]) {
+    with_settings(steps, &[]);
+}
+
+fn with_tables(steps: &[Step]) {
+    let folder = tempfile::tempdir().unwrap();
+    let url = format!("ottla.table.url={}/tables", folder.path().display());
+    with_settings(steps, &[&url]);
 }
 
 /// Runs the steps against a broker with these configuration overrides.
-fn execute_with(steps: &[Step], settings: &[&str]) {
-    if !have(&needs(steps)) {
-        return;
-    }
+fn with_settings(steps: &[Step], settings: &[&str]) {
     let directory = tempfile::tempdir().unwrap();
-    let file = |name: &str| directory.path().join(name);
-    let broker = Broker::start_all(OTTLA.as_ref(), &file("data"), "0", free_port(), settings);
+    let data = directory.path().join("data");
+    let broker = Broker::start_all(OTTLA.as_ref(), &data, "0", free_port(), settings);
     let [second, https, prometheus] = [(); 3].map(|()| format!("localhost:{}", free_port()));
-    // The ports in the manual may be in use on this machine.
-    let here = |text: &str| {
+    execute(steps, directory.path(), |text| {
         text.replace("localhost:9092", &broker.address)
             .replace("localhost:8080", &broker.http)
             .replace("localhost:9192", &second)
             .replace("localhost:8443", &https)
             .replace("localhost:9090", &prometheus)
-    };
+    });
+}
+
+/// Runs a page that starts a cluster of three brokers itself.
+fn without_broker(steps: &[Step]) {
+    let directory = tempfile::tempdir().unwrap();
+    // A controller listens on the port after that of its broker.
+    let port = free_ports(&[0, 1, 100, 101, 200, 201]).unwrap();
+    let http = free_ports(&[0, 100, 200]).unwrap();
+    let registry = free_ports(&[0, 100, 200]).unwrap();
+    let start = "ottla dev --brokers 3";
+    let on_ports = format!("{start} --port {port} --http-port {http} --registry-port {registry}");
+    execute(steps, directory.path(), |text| {
+        let mut text = text.replace(start, &on_ports);
+        for (shown, used) in [(9092, port), (8080, http)] {
+            for offset in [0, 100, 200] {
+                let address = |first: u16| format!("localhost:{}", first + offset);
+                text = text.replace(&address(shown), &address(used));
+            }
+        }
+        text
+    });
+}
+
+/// Runs the steps in `directory`. The function `here` replaces the ports of the manual, which may
+/// be in use on this machine.
+fn execute(steps: &[Step], directory: &Path, here: impl Fn(&str) -> String) {
+    if !have(&needs(steps)) {
+        return;
+    }
+    let file = |name: &str| directory.join(name);
     std::os::unix::fs::symlink(python(), file("py")).unwrap();
     let mut script = "trap 'kill $(jobs -p)' EXIT\n".to_owned();
     for (n, step) in steps.iter().enumerate() {
@@ -249,10 +240,10 @@ fn execute_with(steps: &[Step], settings: &[&str]) {
     Command::new("timeout")
         .args(["180", "bash", "-c", &here(&script)])
         .env("PATH", format!("{bin}:{path}:{}", tools.display()))
-        .env("OTTLA_BOOTSTRAP", &broker.address)
+        .env("OTTLA_BOOTSTRAP", here("localhost:9092"))
         .envs([ottla_testkit::dev::IGNORE_LOW_DISK])
-        .env("XDG_CONFIG_HOME", directory.path())
-        .current_dir(directory.path())
+        .env("XDG_CONFIG_HOME", directory)
+        .current_dir(directory)
         .output()
         .unwrap();
     for (n, step) in steps.iter().enumerate() {

@@ -4,6 +4,14 @@
 use std::fs;
 use std::path::Path;
 
+/// The top folders, lowest first. A crate may depend only on its own top folder and on earlier
+/// ones.
+#[rustfmt::skip]
+const TOP_FOLDERS: &[&str] = &[
+    "protocol", "storage", "state", "coordinator", "libs", "controller", "client", "replica",
+    "broker", "services", "server", "cli", "testing", "bench", "compat-tests",
+];
+
 /// For each crate folder, the workspace crates that it may depend on.
 const ARROWS: &[(&str, &[&str])] = &[
     ("protocol", &[]),
@@ -256,6 +264,7 @@ const PURE: &[(&str, &[&str])] = &[
 ];
 
 pub(crate) fn wrong_dependencies(root: &Path) -> Vec<String> {
+    let workspace = fs::read_to_string(root.join("Cargo.toml")).unwrap_or_default();
     let mut wrong = Vec::new();
     for (folder, allowed) in ARROWS {
         let manifest = fs::read_to_string(root.join(folder).join("Cargo.toml")).unwrap_or_default();
@@ -263,14 +272,16 @@ pub(crate) fn wrong_dependencies(root: &Path) -> Vec<String> {
             if name.starts_with("ottla-") && !allowed.contains(&name) {
                 wrong.push(format!("{folder}/Cargo.toml: {name}"));
             }
+            if folder_of(&workspace, name).is_some_and(|it| height(it) > height(folder)) {
+                wrong.push(format!("{folder}/Cargo.toml: {name} (a higher folder)"));
+            }
             let forbidden = PURE.iter().find(|(pure, _)| pure == folder);
             if forbidden.is_some_and(|(_, crates)| crates.contains(&name)) {
                 wrong.push(format!("{folder}/Cargo.toml: {name} (this crate is pure)"));
             }
         }
     }
-    let members = fs::read_to_string(root.join("Cargo.toml")).unwrap_or_default();
-    let members = members.lines().find(|line| line.starts_with("members"));
+    let members = workspace.lines().find(|line| line.starts_with("members"));
     let members = members.expect("the workspace lists its members on one line");
     for member in members.split('"').skip(1).step_by(2) {
         if !ARROWS.iter().any(|(folder, _)| *folder == member) {
@@ -280,6 +291,18 @@ pub(crate) fn wrong_dependencies(root: &Path) -> Vec<String> {
         }
     }
     wrong
+}
+
+/// Returns the folder of a crate of the workspace, or `None` for a third-party crate.
+fn folder_of<'a>(workspace: &'a str, name: &str) -> Option<&'a str> {
+    let (_, rest) = workspace.split_once(&format!("\n{name} = {{ path = \""))?;
+    rest.split('"').next()
+}
+
+fn height(folder: &str) -> usize {
+    let top = folder.split('/').next();
+    let height = TOP_FOLDERS.iter().position(|it| Some(*it) == top);
+    height.expect("every top folder is listed")
 }
 
 /// Returns the names in `[dependencies]`. Tests may use additional crates.
