@@ -43,8 +43,8 @@ pub struct Plan {
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
     /// Directory of the results and their page, where rows that are not measured again are kept
-    /// [default: docs/contributing/benchmarks; with --only, --rows, --brokers, --sides or --set the data
-    /// directory, where no rows are kept]
+    /// [default: docs/contributing/benchmarks; with --only, --rows, --brokers, --sides or --set the
+    /// data directory, where no rows are kept]
     #[arg(long)]
     out: Option<PathBuf>,
     /// Measure nothing: write the pages again from the saved results

@@ -50,8 +50,8 @@ pub struct Choice {
     /// Scale factor for bytes and durations; below 0.1 it also reduces partitions and members
     #[arg(long, default_value_t = 1.0, value_parser = factor)]
     scale: f64,
-    /// Directory of the results and their page [default: docs/contributing/benchmarks; with --only, --against or
-    /// --bootstrap the data directory]
+    /// Directory of the results and their page [default: docs/contributing/benchmarks; with --only,
+    /// --against or --bootstrap the data directory]
     #[arg(long)]
     out: Option<PathBuf>,
     /// Measure nothing: write the page again from the saved results

@@ -1,7 +1,8 @@
 //! Finds out whether ACLs hide topics from this user.
 //!
 //! Metadata and OffsetFetch omit such topics without an error. Whatever is computed from "all
-//! topics" must therefore either [refuse](require_all) or [say](note_if_partial) that it is partial.
+//! topics" must therefore either [refuse](require_all) or [say](note_if_partial) that it is
+//! partial.
 //!
 //! An Ottla broker counts the hidden topics. With other brokers, they are found among the topics
 //! that DescribeLogDirs names, because that response is not filtered.

@@ -1,7 +1,8 @@
 //! Commands for short runs of Kafka's Java tools and of the programs in `compat-tests/clients`.
 //!
-//! Most of such a run is the JVM's start. The JVM therefore maps the class-data sharing archive that
-//! `scripts/clients` has written. It runs without the archive if that is missing or out of date.
+//! Most of such a run is the JVM's start. The JVM therefore maps the class-data sharing archive
+//! that `scripts/clients` has written. It runs without the archive if that is missing or out of
+//! date.
 
 use ottla_testkit::process::cache;
 use std::process::Command;

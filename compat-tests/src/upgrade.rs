@@ -53,7 +53,8 @@ pub fn expect_refusal(bootstrap: &str, node: i32) -> Result<()> {
     Ok(())
 }
 
-/// Fails unless `docs/contributing/feature-levels.md` lists every file of a log directory at `level` or below.
+/// Fails unless `docs/contributing/feature-levels.md` lists every file of a log directory at
+/// `level` or below.
 pub fn check_file_levels(data: &Path, level: i64) -> Result<()> {
     let page = std::fs::read_to_string(root().join("docs/contributing/feature-levels.md"))?;
     let (_, table) = page.split_once("## Files").context("the table of files")?;

@@ -638,7 +638,8 @@ fn thousands_of_pending_members_cost_little_and_go_away() -> Result<()> {
         ensure!(group::sync(&mut raw, &member, &[(&last, b"")])?.0 == 0);
         let (_, state, members) = group::describe(&mut raw, "pending")?;
         ensure!(members == 1, "{state}, {members} members");
-        // The member's session began after all pending IDs were given out, and is as long as theirs.
+        // The member's session began after all pending IDs were given out, and is as long as
+        // theirs.
         until_true("the member's session ends", || {
             Ok(group::describe(&mut raw, "pending")?.2 == 0)
         })?;

@@ -1,8 +1,9 @@
 //! Checks the batch headers that unmodified clients write for compressed records.
 //!
-//! The broker does not decompress batches from the clients listed in `broker/src/request/known_clients.rs`.
-//! Each row of that table is verified here with the real client, using mixed, old and missing
-//! timestamps: none of its batches may be decompressed, and their headers must still be correct.
+//! The broker does not decompress batches from the clients listed in
+//! `broker/src/request/known_clients.rs`. Each row of that table is verified here with the real
+//! client, using mixed, old and missing timestamps: none of its batches may be decompressed, and
+//! their headers must still be correct.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::batch::{self, Batch, CODECS};

@@ -1,6 +1,6 @@
-//! Runs the examples of `docs/operate/operations.md` against real nodes, while a producer writes with
-//! `acks=all`. Three nodes become five, every original one is replaced, five become three, and the
-//! quorum is lost and recovered.
+//! Runs the examples of `docs/operate/operations.md` against real nodes, while a producer writes
+//! with `acks=all`. Three nodes become five, every original one is replaced, five become three, and
+//! the quorum is lost and recovered.
 //!
 //! A line `<!-- test: ACTION -->` on the page is a step that the reader does outside the shell,
 //! such as starting a node. The lines below a command must be in its output; `...` is any text.

@@ -1,5 +1,5 @@
-//! Tests the guarantees of the durability classes (`docs/operate/durability.md`) with real clients, under
-//! power failures on a real file system and with failing syncs.
+//! Tests the guarantees of the durability classes (`docs/operate/durability.md`) with real clients,
+//! under power failures on a real file system and with failing syncs.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::power::{self, Disk};

@@ -48,7 +48,6 @@ pub enum Command {
         /// The brokers with a stalled or full disk, which must not be elected. The active
         /// controller fills this in.
         #[serde(skip)]
-        #[serde(rename = "troubles")]
         disk_problems: DiskProblems,
     },
     /// Unclean leader election: elects a leader for leaderless partitions, even one that lacks

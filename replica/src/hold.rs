@@ -26,7 +26,7 @@ use ottla_controller::MetadataImage;
 const LOG_EVERY_MS: i64 = 60_000;
 
 /// The end offset of a partition in a backup, and the partition's leader epoch at that time.
-/// Backups of release 46b5426 have no epoch.
+/// Backups of release 0.2.0 have no epoch.
 pub type BackupEnd = (Offset, Option<LeaderEpoch>);
 
 /// The time and extent of a topic's newest backup.

@@ -226,7 +226,7 @@ pub struct CutPosition {
     /// The latest append time of the records before the cut, and the earliest of those after it, if
     /// known.
     pub around_ms: (Option<i64>, Option<i64>),
-    /// The log start offset at the cut. Release 46b5426 sends `None`, which means the current log
+    /// The log start offset at the cut. Release 0.2.0 sends `None`, which means the current log
     /// start offset.
     #[serde(default)]
     pub start: Option<i64>,

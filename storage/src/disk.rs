@@ -84,7 +84,8 @@ pub(crate) fn clone_error(error: &io::Error) -> io::Error {
     }
 }
 
-/// Below this size, copying is cheaper than mapping; see `docs/contributing/adr/0003` and `ottla-bench views`.
+/// Below this size, copying is cheaper than mapping; see `docs/contributing/adr/0003` and
+/// `ottla-bench views`.
 pub const VIEW_BYTES_MIN: u64 = 64 << 10;
 
 /// A length that exceeds that of any file Ottla writes.

@@ -67,7 +67,7 @@ pub const KEYS_DIR: &str = "ottla-keys";
 pub const TIER_CACHE_DIR: &str = "ottla-tier-cache";
 pub const PARTITION_METADATA: &str = "partition.metadata";
 
-/// The format of a directory that has never had a journal. Release 46b5426 reads and writes this
+/// The format of a directory that has never had a journal. Release 0.2.0 reads and writes this
 /// version.
 const FORMAT_WITHOUT_JOURNAL: u32 = 1;
 /// The format of a directory that may have a journal, and the highest that this build reads.

@@ -7,8 +7,8 @@
 //!
 //! Invariants:
 //!
-//! - `local_log_start_offset <= recovery_point <= log_end_offset`, except that the start may be advanced
-//!   past the recovery point. Batch offsets increase, and leader epochs never decrease.
+//! - `local_log_start_offset <= recovery_point <= log_end_offset`, except that the start may be
+//!   advanced past the recovery point. Batch offsets increase, and leader epochs never decrease.
 //! - Bytes below the log end never change. Bytes beyond it are zeros or garbage that the next
 //!   append overwrites. A sealed segment's file ends with its data.
 //! - An append does one `pwritev`, and occasionally reserves space or creates a segment file.
@@ -543,7 +543,7 @@ impl std::fmt::Debug for Log {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Log")
             .field("dir", &self.dir)
-            .field("log_start_offset", &self.local_log_start_offset)
+            .field("local_log_start_offset", &self.local_log_start_offset)
             .field("log_end_offset", &self.log_end_offset)
             .field("recovery_point", &self.recovery_point)
             .field("segments", &self.segments.len())

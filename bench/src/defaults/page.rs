@@ -1,5 +1,5 @@
-//! Renders `docs/contributing/benchmarks/defaults.md`, which compares Ottla and Kafka with default settings, and
-//! its summary for the README and `docs/reference/benchmarks.md`.
+//! Renders `docs/contributing/benchmarks/defaults.md`, which compares Ottla and Kafka with default
+//! settings, and its summary for the README and `docs/reference/benchmarks.md`.
 
 use anyhow::{Context as _, Result};
 

@@ -4,7 +4,8 @@
 //! This module owns the process's only subscriber and its levels ([`levels`]), which are shared by
 //! the broker-logger config resource, the HTTP API and the command line. The rest of the broker
 //! just calls macros such as `tracing::warn!`. Lines are written synchronously by the thread that
-//! logs them. All output of the process takes this form, including panics (`broker/src/observe/panics.rs`).
+//! logs them. All output of the process takes this form, including panics
+//! (`broker/src/observe/panics.rs`).
 
 mod format;
 mod levels;

@@ -8,8 +8,8 @@
 //!
 //! kafkajs and kafka-go must never be listed, because they sometimes write a wrong maximum
 //! timestamp. They do not send a software name, and batches from unnamed software are always
-//! decompressed. `docs/contributing/adr/0014-produce-walks-the-records.md` describes the effect of a false
-//! software name.
+//! decompressed. `docs/contributing/adr/0014-produce-walks-the-records.md` describes the effect of
+//! a false software name.
 
 /// Each client's software name, as sent in ApiVersions, and its minimum trusted version.
 const KNOWN: &[(&str, [u32; 3])] = &[

@@ -74,8 +74,8 @@ fn start(cluster: &mut Cluster, node: i32, old: Option<&Release>) -> Result<()> 
     cluster.begin(node)
 }
 
-/// Restarts one node with another binary, as in `docs/operate/upgrade.md`. Afterwards every broker must
-/// still forward commands to the quorum leader.
+/// Restarts one node with another binary, as in `docs/operate/upgrade.md`. Afterwards every broker
+/// must still forward commands to the quorum leader.
 fn replace(cluster: &mut Cluster, node: i32, old: Option<&Release>) -> Result<()> {
     succeeds(&cluster.bootstrap, &format!("cluster can-stop {node}"))?;
     cluster.take(node)?.stop()?;

@@ -1,6 +1,6 @@
 //! Broker registration, fencing and unfencing, and their effect on partitions. A new process of a
-//! known broker replaces the old one. `broker/src/cluster/peers/processes.rs` has checked before that the
-//! old process has exited or has lost its session.
+//! known broker replaces the old one. `broker/src/cluster/peers/processes.rs` has checked before
+//! that the old process has exited or has lost its session.
 //!
 //! A broker that is fenced or has restarted is removed, in the same decision, from every ISR that
 //! has other live members. It rejoins by fetching. If no other member is alive, the ISR is left

@@ -7,8 +7,8 @@
 //! in `removing`: it belongs neither to the original replicas nor to the target.
 //!
 //! A pending reassignment completes when the leader proposes an ISR, which may equal the current
-//! one (`broker/src/cluster/isr_and_elections/reassignments.rs`). A leader election does not complete it:
-//! the new leader may still report data loss, and then the old replicas are needed.
+//! one (`broker/src/cluster/isr_and_elections/reassignments.rs`). A leader election does not
+//! complete it: the new leader may still report data loss, and then the old replicas are needed.
 
 use ottla_protocol::types::{BrokerId, TopicId};
 

@@ -55,7 +55,7 @@ pub struct LogEnd {
 
 struct VoterReport {
     incarnation: Uuid,
-    /// `None` if the voter runs release 46b5426, which does not announce its log end.
+    /// `None` if the voter runs release 0.2.0, which does not announce its log end.
     log: Option<LogEnd>,
     silent_ticks: usize,
 }

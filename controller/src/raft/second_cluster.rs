@@ -1,5 +1,6 @@
 //! What a controller contributes to the detection of a second cluster, which a node forms if it
-//! has lost its disk and cannot reach its quorum. `broker/src/cluster/peers/claims.rs` has the rule.
+//! has lost its disk and cannot reach its quorum. `broker/src/cluster/peers/claims.rs` has the
+//! rule.
 //!
 //! A node that has given way keeps all its files, and adds a marker that prevents the next start.
 //! Without the marker, it would serve again until the other quorum had reconnected.

@@ -226,7 +226,7 @@ impl Partition {
     }
 
     /// Whether the leader may have removed a tombstone or a transaction marker that this replica
-    /// has not seen. A leader of release 46b5426 does not report its removals. For such a leader
+    /// has not seen. A leader of release 0.2.0 does not report its removals. For such a leader
     /// this is assumed if it has compacted past the end of this log and the last local record is
     /// older than `delete.retention.ms`. Blocks on disk I/O.
     pub fn may_miss_deletions(

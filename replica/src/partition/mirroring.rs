@@ -282,7 +282,7 @@ impl Inner {
             },
             log_append_time_ms: -1,
             log_start_offset: marks.log_start_offset,
-            kept: marks.high_watermark == marks.log_end_offset,
+            is_committed: marks.high_watermark == marks.log_end_offset,
             flush: FlushDue::No,
             write_back: None,
             slow: false,

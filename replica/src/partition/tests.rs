@@ -155,7 +155,7 @@ fn class_commit_acknowledges_and_shows_a_batch_only_after_its_sync() {
         (done.base_offset, done.commit_condition.end),
         (Offset(0), Offset(3))
     );
-    assert!(!done.kept && done.flush == FlushDue::Now);
+    assert!(!done.is_committed && done.flush == FlushDue::Now);
     assert!(!wait.waiter().fired() && !world.partition.is_committed_below(Offset(3)).unwrap());
     assert_eq!(
         world.read(0).unwrap().size_bytes,
@@ -175,7 +175,7 @@ fn class_memory_is_committed_at_once_and_pays_for_no_wait() {
         .partition
         .append(batch(1), (world.now, 0), Some(&mut wait))
         .unwrap();
-    assert!(done.kept && done.flush == FlushDue::No);
+    assert!(done.is_committed && done.flush == FlushDue::No);
     assert!(wait.finish().is_none());
     assert!(world.read(0).unwrap().size_bytes > 0);
 }

@@ -1,5 +1,5 @@
-//! The tasks that write the audit log ([`ottla_broker::security::audit`]): one to the file and one to the
-//! topic, so that a partition without a leader does not delay the file.
+//! The tasks that write the audit log ([`ottla_broker::security::audit`]): one to the file and one
+//! to the topic, so that a partition without a leader does not delay the file.
 
 use std::collections::VecDeque;
 use std::error::Error;

@@ -96,7 +96,7 @@ impl Position {
             .iter()
             .map(|one| one.start.max(one.compacted_to).max(1));
         let floors = Vec::from_iter(floors);
-        let cut_positions = cut.cut_positions(brokers, &floors)?;
+        let cut_positions = cut.positions(brokers, &floors)?;
         let lost = step.truncated.iter().find(|(partition, from)| {
             let at = **partition as usize;
             let (floor, CutPosition { bounds, epoch, .. }) = (floors[at], &cut_positions[at]);
@@ -113,7 +113,7 @@ impl Position {
         cut: &ResolvedCut,
     ) -> Outcome<bool> {
         let cut_positions =
-            cut.cut_positions(brokers, &Vec::from_iter(self.0.iter().map(|one| one.end)))?;
+            cut.positions(brokers, &Vec::from_iter(self.0.iter().map(|one| one.end)))?;
         let mut all = self.0.iter().zip(&cut_positions);
         Ok(all.any(|(one, cut_position)| one.is_truncated(cut_position)))
     }
@@ -127,9 +127,8 @@ impl Position {
         from.0.resize_with(bases.len(), PartitionPosition::default);
         let ends = Vec::from_iter(from.0.iter().map(|one| one.end));
         let mut truncated = BTreeMap::new();
-        for ((partition, old), cut_position) in (0..)
-            .zip(&mut from.0)
-            .zip(cut.cut_positions(brokers, &ends)?)
+        for ((partition, old), cut_position) in
+            (0..).zip(&mut from.0).zip(cut.positions(brokers, &ends)?)
         {
             if old.is_truncated(&cut_position) {
                 let whole_from = cut_position
@@ -143,7 +142,7 @@ impl Position {
         }
         let committed = cut.committed(brokers, &from.resume())?;
         // These bounds are newer than the records, so they cover a compaction that ran meanwhile.
-        let cut_positions = cut.cut_positions(brokers, &ends)?;
+        let cut_positions = cut.positions(brokers, &ends)?;
         let mut step = Step {
             to: Position::default(),
             records: Vec::new(),

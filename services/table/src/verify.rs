@@ -80,7 +80,7 @@ pub fn verify(
         let state = cut.state(brokers, &[])?;
         Vec::from_iter((0..count as i32).map(|at| state.offsets(at).clone()))
     };
-    let cut_positions = cut.cut_positions(brokers, &cut.offsets().0)?;
+    let cut_positions = cut.positions(brokers, &cut.offsets().0)?;
     let starts: Cut = snapshot.get(summary::START).parse().unwrap_or_default();
     let removed = (0..count).map(|at| {
         let (basis, compacted_to) = (&cut.bases()[at], cut_positions[at].bounds.compacted_to);

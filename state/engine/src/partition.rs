@@ -42,8 +42,8 @@ pub trait Replica: Source {
     /// Returns the end offset of the records appended up to `time_ms`, and true if record
     /// timestamps had to be used instead of append times.
     fn offset_at(&self, time_ms: i64) -> Result<(i64, bool), Refusal>;
-    /// Returns the log start offset as it was at the point in the log's history that the [`CutPoint`]
-    /// names.
+    /// Returns the log start offset as it was at the point in the log's history that the
+    /// [`CutPoint`] names.
     fn start_at(&self, _: CutPoint) -> Result<i64, Refusal> {
         Ok(self.bounds()?.log_start)
     }

@@ -4,7 +4,7 @@
 //! All markers of a transaction carry the same decision timestamp, and each partition knows how far
 //! its markers' append times are from those timestamps. Only the part of each log around the cut
 //! therefore needs to be scanned. A cut by offsets applies only to its own topic. A cut by time
-//! applies to every topic of the cluster: release 46b5426 queries that way, and a cluster answers
+//! applies to every topic of the cluster: release 0.2.0 queries that way, and a cluster answers
 //! that way until it has finalized feature level 1.
 
 use std::collections::{BTreeMap, BTreeSet};

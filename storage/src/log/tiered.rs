@@ -1,8 +1,8 @@
 //! The part of a log that only the remote tier has.
 //!
-//! [`Log::local_log_start_offset`] is the first offset on this disk, which Kafka calls the local log
-//! start offset. [`Log::log_start_offset`] is the first offset that clients can read. Leader epochs,
-//! the state window and the checkpoint of log start offsets refer to the latter.
+//! [`Log::local_log_start_offset`] is the first offset on this disk, and [`Log::log_start_offset`]
+//! is the first offset that clients can read. Leader epochs, the state window and the checkpoint of
+//! log start offsets refer to the latter.
 //!
 //! The log does not know what the tier has. The caller proves that before it advances the local
 //! start.

@@ -1,5 +1,6 @@
 //! Applies the rules for a contested node id to the controller's input: those for two clusters
-//! (`broker/src/cluster/peers/claims.rs`), and those for two processes (`broker/src/cluster/peers/processes.rs`).
+//! (`broker/src/cluster/peers/claims.rs`), and those for two processes
+//! (`broker/src/cluster/peers/processes.rs`).
 
 use std::time::{Duration, Instant};
 

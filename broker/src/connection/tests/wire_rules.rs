@@ -1,5 +1,5 @@
-//! Tests of protocol behaviour that particular clients depend on. `docs/contributing/client-rules.md`
-//! lists each rule with its test.
+//! Tests of protocol behaviour that particular clients depend on.
+//! `docs/contributing/client-rules.md` lists each rule with its test.
 
 use ottla_protocol::batch::Compression;
 

@@ -14,8 +14,8 @@ use super::{Coordinator, Shard};
 use crate::errors::ToErrorCode;
 use crate::request::reply::{Parked, Reply};
 
-/// Returns whether `commit_condition` is fulfilled. If it is still pending, `waiter` is fired when it is
-/// fulfilled or has failed.
+/// Returns whether `commit_condition` is fulfilled. If it is still pending, `waiter` is fired when
+/// it is fulfilled or has failed.
 pub(crate) fn poll_commit(
     partition: &Partition,
     commit_condition: CommitCondition,
@@ -139,8 +139,8 @@ where
     }
 }
 
-/// Responds with `value` when all `commit_conditions` are fulfilled. If one fails, `lost` builds the
-/// response.
+/// Responds with `value` when all `commit_conditions` are fulfilled. If one fails, `lost` builds
+/// the response.
 pub fn await_commits<T: Send + 'static>(
     signal: &Arc<ConnectionSignal>,
     now: Instant,

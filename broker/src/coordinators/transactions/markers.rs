@@ -130,7 +130,8 @@ impl TransactionOperation<'_> {
         self.runtime.timer.schedule(self.now + delay);
     }
 
-    /// Returns whether `commit_condition` is fulfilled. If it is not, the timer task is woken when it is.
+    /// Returns whether `commit_condition` is fulfilled. If it is not, the timer task is woken when
+    /// it is.
     fn is_committed(
         &self,
         partition: &Partition,

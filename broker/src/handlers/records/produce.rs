@@ -424,7 +424,7 @@ impl Produce {
         if appended.rolled {
             flush.push(Job::Checkpoint(Arc::clone(partition)));
         }
-        let awaits = (self.acks != 0 && !appended.kept)
+        let awaits = (self.acks != 0 && !appended.is_committed)
             .then(|| (Arc::clone(partition), appended.commit_condition));
         let end_offset = appended.commit_condition.end;
         if let Some(trace) = &self.trace {

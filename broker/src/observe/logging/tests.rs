@@ -245,6 +245,9 @@ fn a_level_for_a_module_counts_where_it_is_now() {
     assert!(is_shown("ottla_server::tasks::replica_fetchers"));
     assert!(is_shown("ottla_broker::cluster::isr_and_elections"));
     assert!(!is_shown("ottla_server::net"));
+    levels.set("ottla_broker::login::logins", "debug").unwrap();
+    assert!(is_shown("ottla_broker::security::login::logins"));
+    assert!(!is_shown("ottla_broker::security::certificates"));
 
     // The lines about starting and stopping were never written by `ottla_broker`.
     levels.set("ottla_broker", "debug").unwrap();

@@ -32,7 +32,7 @@ pub(super) fn describe(
     for group in groups {
         refuse_share_group(cluster, group)?;
     }
-    let cut = cut(cluster, &cut::parse(at)?)?;
+    let cut = resolve_cut(cluster, &cut::parse(at)?)?;
     let mut table = Table::new(&[
         "group",
         "topic",
@@ -74,7 +74,7 @@ pub(super) fn offsets(
     at: &str,
 ) -> Outcome<BTreeMap<PartitionKey, i64>> {
     refuse_share_group(cluster, group)?;
-    let cut = cut(cluster, &cut::parse(at)?)?;
+    let cut = resolve_cut(cluster, &cut::parse(at)?)?;
     let mut then = committed(cluster, &cut, group)?;
     if then.is_empty() {
         return Err(nothing(group, &cut));

@@ -28,7 +28,7 @@ pub(super) fn fill(
         let known = keys::broker_or_listener_key(key);
         let has_effect = known.is_some_and(|known| known.why_without_effect().is_none());
         let folder_key = FOLDER_KEYS.into_iter().find(|one| *one == key);
-        // Release 46b5426 used a placeholder literally as a directory name, so such a directory may
+        // Release 0.2.0 used a placeholder literally as a directory name, so such a directory may
         // hold data.
         let literal = Vec::from_iter(text.split(',').filter(|one| one.contains("${"))).join(",");
         let why = match (filled, folder_key.filter(|_| has_data(&literal, ""))) {

@@ -234,10 +234,10 @@ fn acks_1_waits_for_the_leader_and_acks_all_for_those_in_sync() {
         (appended, wait.finish())
     };
     let (of_one, waits) = produce(true);
-    assert!(of_one.kept && waits.is_none());
+    assert!(of_one.is_committed && waits.is_none());
     let (of_all, waits) = produce(false);
     let waits = waits.unwrap();
-    assert!(!of_all.kept && !waits.is_complete());
+    assert!(!of_all.is_committed && !waits.is_complete());
     while follow(&leader, &follower) {}
     assert!(waits.is_complete());
     assert!(matches!(
@@ -451,7 +451,7 @@ fn committed_records_go_to_the_quarantine_when_the_leader_has_acknowledged_other
     let signal = ConnectionSignal::new(|| {});
     let mut wait = LazyWait::new(&signal).for_leader_only(true);
     let acknowledged = leader.append(record(0, 1), (Instant::now(), 1), Some(&mut wait));
-    assert!(acknowledged.unwrap().kept);
+    assert!(acknowledged.unwrap().is_committed);
     assert!(!leader.resign(LeaderEpoch(2), Offset::ZERO).unwrap());
     let overruled = Divergence {
         overruled: Some(Offset::ZERO),

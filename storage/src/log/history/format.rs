@@ -20,7 +20,7 @@ pub(super) struct Frame {
 }
 
 /// Encodes a window file. It starts with a frame that holds the first edge, which is all that
-/// release 46b5426 reads. A 32-bit length, a CRC-32C, the first edge again and `more` follow.
+/// release 0.2.0 reads. A 32-bit length, a CRC-32C, the first edge again and `more` follow.
 pub(super) fn encode_bounds(first: &WindowBound, more: &[WindowBound]) -> BytesMut {
     let mut body = BytesMut::new();
     let mut out = BytesMut::new();
@@ -33,7 +33,7 @@ pub(super) fn encode_bounds(first: &WindowBound, more: &[WindowBound]) -> BytesM
     out
 }
 
-/// Decodes an edge and the further edges, which are missing if release 46b5426 wrote the file last.
+/// Decodes an edge and the further edges, which are missing if release 0.2.0 wrote the file last.
 pub(super) fn decode_bounds(bytes: &[u8]) -> Option<(WindowBound, Vec<WindowBound>)> {
     let reader = &mut Reader::new(bytes);
     let bound = WindowBound::read(&mut frame_body(reader)?)?;

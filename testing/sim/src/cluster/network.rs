@@ -1,8 +1,9 @@
 //! The simulated network between controllers. The seed decides how messages are delayed, reordered
 //! and lost, and each direction between two nodes can be cut.
 //!
-//! It replaces `ottla_broker::cluster::peers` and gives the controller the same guarantees: Raft messages
-//! may be lost, and a forwarded command completes exactly once, with a response or as lost.
+//! It replaces `ottla_broker::cluster::peers` and gives the controller the same guarantees: Raft
+//! messages may be lost, and a forwarded command completes exactly once, with a response or as
+//! lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

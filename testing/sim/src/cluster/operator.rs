@@ -86,8 +86,8 @@ impl World {
         }
     }
 
-    /// Fills a machine's disks. With `has_capacity` some space stays free, but less than the threshold
-    /// at which records are rejected.
+    /// Fills a machine's disks. With `has_capacity` some space stays free, but less than the
+    /// threshold at which records are rejected.
     pub(super) fn fill_disk(&mut self, at: usize, has_capacity: bool, lasts: Duration) {
         let machine = &mut self.machines[at];
         machine.full_until = Some(self.clock.elapsed() + lasts);

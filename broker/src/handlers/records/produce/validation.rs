@@ -6,10 +6,10 @@
 //! An appended batch stays in the log, so a client that received a timeout would send a duplicate.
 //! The wait for the local disk therefore ignores the client's timeout.
 //!
-//! Validation runs on other threads ([`crate::request::validation_pool`]). Until all batches of a request
-//! are appended, its connection starts no other request, because producers rely on the order of
-//! their batches. A request that is throttled for its disk ([`ottla_replica::dirty`]) also blocks
-//! the connection, which would otherwise only queue more data.
+//! Validation runs on other threads ([`crate::request::validation_pool`]). Until all batches of a
+//! request are appended, its connection starts no other request, because producers rely on the
+//! order of their batches. A request that is throttled for its disk ([`ottla_replica::dirty`]) also
+//! blocks the connection, which would otherwise only queue more data.
 
 use std::sync::Arc;
 use std::time::Instant;

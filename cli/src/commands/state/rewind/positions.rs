@@ -93,7 +93,7 @@ impl Positions {
         let mut all = Vec::new();
         for &group in groups {
             let cluster = session.cluster(client)?;
-            let cut = past::cut(cluster, &At::Time(time_ms))?;
+            let cut = past::resolve_cut(cluster, &At::Time(time_ms))?;
             let offsets = Offsets {
                 group,
                 time_ms,
@@ -321,7 +321,7 @@ impl Offsets<'_> {
         }
         let cut_positions = session.ask(|brokers| {
             let now = ResolvedCut::at(brokers, topic, &At::Latest)?;
-            now.cut_positions(brokers, &now.offsets().0)
+            now.positions(brokers, &now.offsets().0)
         })?;
         for (partition, cut_position) in (0..).zip(cut_positions) {
             let end = cut_position.bounds.compacted_to;
