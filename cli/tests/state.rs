@@ -170,7 +170,7 @@ fn any_bytes_come_through_every_form() {
     let sql = "SELECT quote(key), quote(value) FROM state WHERE offset IN (1, 3)";
     sh.prints(&format!("sqlite3 t.db '{sql}'"), "X'FFFE'|X'80'\n'-5'|''");
     sh.prints(
-        r#"sed -n '/^# digest.py/,/^print/p' "$ROOT/docs/use/state.md" >digest.py
+        r#"sed -n '/^# digest.py/,/^print/p' "$ROOT/docs/reference/state.md" >digest.py
         curl -sf $HTTP/state/t | python3 digest.py"#,
         &sh.run("curl -sf $HTTP/state/t/digest | jq -r .partitions[0].digest"),
     );

@@ -1,4 +1,4 @@
-//! The digest of a state. Its formula is documented in `docs/use/state.md` and must never change.
+//! The digest of a state. Its formula is in `docs/reference/state.md` and must never change.
 //!
 //! The digest is a sum, so the order of the records does not matter, and removing a record is as
 //! cheap as adding one.
