@@ -108,14 +108,15 @@ fn all_sources(root: &Path) -> String {
 #[test]
 fn every_promise_about_durability_has_a_test() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let page = fs::read_to_string(root.join("docs/operate/durability.md")).expect("the page");
-    let (promises, rest) = page.split_once("## Measured").expect("figures");
-    let (_, tests) = rest.split_once("## Tests").expect("the tests come last");
-    let promised = first_cells(promises);
+    let read = |page: &str| fs::read_to_string(root.join(page)).expect("the page");
+    let guarantees = read("docs/reference/guarantees.md");
+    let tests = read("docs/contributing/durability-tests.md");
+    let promised = first_cells(&guarantees);
     assert!(promised.len() > 20, "the page has lost its promises");
-    assert_eq!(promised, first_cells(tests), "a row of tests for each row");
+    assert_eq!(promised, first_cells(&tests), "a row of tests for each row");
     let sources = all_sources(&root);
-    for row in tests.lines().filter(|line| line.starts_with("| ")).skip(1) {
+    let is_row = |line: &&str| line.starts_with("| ") && !line.starts_with("| Row |");
+    for row in tests.lines().filter(is_row) {
         let names = row.rsplit('|').nth(1).expect("a column of tests");
         let names: Vec<&str> = names.split('`').skip(1).step_by(2).collect();
         assert!(!names.is_empty(), "a promise without a test: {row}");

@@ -289,7 +289,7 @@ fn every_alert_fires_when_it_should_and_has_its_line_in_the_runbook() -> Result<
         b"",
     )?;
     let (page, tested) = (
-        read("docs/operate/monitoring.md")?,
+        read("docs/operate/troubleshooting.md")?,
         read("docker/prometheus/alerts.test.yml")?,
     );
     for rule in read("docker/prometheus/alerts.yml")?
@@ -299,7 +299,9 @@ fn every_alert_fires_when_it_should_and_has_its_line_in_the_runbook() -> Result<
         let name = rule.lines().next().context("a name")?;
         let (_, runbook) = rule.split_once("runbook: ").context("a runbook")?;
         let row = format!("| `{name}` | {} |", runbook.trim().trim_matches('"'));
-        ensure!(page.contains(&row) && tested.contains(name), "{row}");
+        // An alert for a health id is named in the row of that id. The others have their own row.
+        let is_listed = page.contains(&row) || page.contains(&format!("<br>`{name}`"));
+        ensure!(is_listed && tested.contains(name), "{row}");
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-# Alerts for Prometheus. One job is one cluster. docs/operate/monitoring.md has the same runbook as a table.
+# Alerts for Prometheus. One job is one cluster. docs/operate/troubleshooting.md has the remedy for each alert.
 groups:
   - name: ottla
     rules:
