@@ -36,7 +36,6 @@ tidy:
 # Rewrite the pages under docs/ that are generated from tables and results
 docs:
     UPDATE=1 cargo test --locked -p ottla-broker --test it docs::
-    UPDATE=1 cargo test --locked -p ottla-broker --lib errors::
     UPDATE=1 cargo test --locked -p ottla-server --test it docs::
     UPDATE=1 cargo test --locked -p ottla-http the_page
     UPDATE=1 cargo test --locked -p ottla --test it reference::

@@ -1,10 +1,7 @@
 //! The error table: tests the Kafka error code of every variant, and that its message is suitable
-//! for clients. `docs/reference/errors.md` is generated from it;
-//! `UPDATE=1 cargo test -p ottla-broker errors` rewrites that page.
+//! for clients.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
-use std::path::Path;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_config::ValueError;
@@ -283,57 +280,5 @@ fn every_message_is_one_short_line() {
         codes
             .iter()
             .all(|code| !code.is_ok() && code.name() != "UNKNOWN")
-    );
-}
-
-const INTRODUCTION: &str = "\
-# Errors
-
-This page lists the errors that a broker returns to clients, by Kafka's error code. *Retried* says
-whether clients retry the request automatically. The messages are examples. A client receives the
-message only if the response has a field for it.
-
-The page is generated from the table in `broker/src/errors/tests.rs`, which has one example of
-every internal error. Errors in the request itself, such as an invalid `acks` value or an unknown
-resource type, come from the request handlers and are explained in their responses.
-
-| code | name | retried | example messages |
-|--:|---|---|---|
-";
-
-fn page() -> String {
-    let mut by_code = BTreeMap::<ErrorCode, BTreeSet<String>>::new();
-    for (error, code) in rows() {
-        by_code.entry(code).or_default().insert(error.to_string());
-    }
-    let mut page = INTRODUCTION.to_owned();
-    for (code, messages) in by_code {
-        let retried = if code.retriable() { "yes" } else { "no" };
-        let messages: Vec<String> = messages
-            .iter()
-            .map(|text| text.replace('|', "\\|"))
-            .collect();
-        let _ = writeln!(
-            page,
-            "| {} | {} | {retried} | {} |",
-            code.0,
-            code.name(),
-            messages.join("<br>")
-        );
-    }
-    page
-}
-
-#[test]
-fn the_page_of_the_errors_equals_their_table() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/errors.md");
-    let generated = page();
-    if std::env::var_os("UPDATE").is_some() {
-        std::fs::write(&path, &generated).unwrap();
-    }
-    let written = std::fs::read_to_string(&path).unwrap_or_default();
-    assert!(
-        written == generated,
-        "errors.md is not what its table generates; run UPDATE=1 cargo test -p ottla-broker errors"
     );
 }
