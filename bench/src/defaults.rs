@@ -79,7 +79,7 @@ pub fn run(plan: &Plan) -> Result<()> {
     };
     pages::write(&out.join("defaults.md"), &page::whole(&rows))?;
     if out.canonicalize().ok() == manual.canonicalize().ok() {
-        page::write_summaries(&rows)?;
+        pages::write_summary("defaults", &page::summary(&rows))?;
     }
     println!("{}\n{}", page::tables(&rows), aims::table(&rows));
     if plan.common.json {

@@ -21,6 +21,14 @@ pub(crate) fn with_part(page: &str, name: &str, part: &str) -> Result<String> {
     Ok(format!("{before}{begin}\n\n{part}\n{end}{after}"))
 }
 
+/// Replaces the generated table `name` of `docs/reference/benchmarks.md`.
+#[cfg(feature = "librdkafka")]
+pub(crate) fn write_summary(name: &str, table: &str) -> Result<()> {
+    let path = crate::options::in_clone("docs/reference/benchmarks.md");
+    let page = fs::read_to_string(&path).context("cannot read the page of results")?;
+    write(&path, &with_part(&page, name, table)?)
+}
+
 /// Writes a file atomically, because a run may be interrupted.
 pub(crate) fn write(path: &Path, text: &str) -> Result<()> {
     let partial = path.with_extension("partial");

@@ -1,8 +1,8 @@
 //! Benchmarks a share group whose workers accept every record of one prefilled partition.
 //!
 //! Each round starts a new group at the first record, and ends after a fixed time or shortly before
-//! the last record, so that no fetch waits for an empty log. `docs/reference/benchmarks.md` has the
-//! method.
+//! the last record, so that no fetch waits for an empty log.
+//! `docs/contributing/benchmarks/features.md` has the method.
 
 mod worker;
 

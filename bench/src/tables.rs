@@ -1,6 +1,6 @@
 //! Benchmarks the broker's cost of keeping a topic as an Iceberg table: for records that are new to
-//! the table, and for a commit of a few changed keys. `docs/reference/benchmarks.md` has the
-//! method.
+//! the table, and for a commit of a few changed keys.
+//! `docs/contributing/benchmarks/features.md` has the method.
 
 mod orders;
 mod snapshots;

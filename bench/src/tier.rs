@@ -1,5 +1,6 @@
 //! Benchmarks tiered storage against an S3 server behind a proxy that delays each request, beside a
-//! broker without tiering. `docs/reference/benchmarks.md` has the method.
+//! broker without tiering.
+//! `docs/contributing/benchmarks/features.md` has the method.
 
 mod proxy;
 

@@ -1,19 +1,16 @@
 //! Renders `docs/contributing/benchmarks/defaults.md`, which compares Ottla and Kafka with default
-//! settings, and its summary for the README and `docs/reference/benchmarks.md`.
-
-use anyhow::{Context as _, Result};
+//! settings, and its summary for `docs/reference/benchmarks.md`.
 
 use super::rows::{Figures, OpenLoop, RATES, Row, Rows, Shape, Side};
-use crate::options::in_clone;
-use crate::pages::{self, head};
+use crate::pages::head;
 use crate::report::short;
 
 const NOTHING: &str = "No figures are saved. `scripts/bench defaults` measures them.\n";
 
 pub(super) fn whole(rows: &Rows) -> String {
-    let (preface, method) = (include_str!("preface.txt"), include_str!("method.txt"));
+    let preface = include_str!("preface.txt");
     if rows.all().is_empty() {
-        return format!("{preface}\n{NOTHING}\n{method}");
+        return format!("{preface}\n{NOTHING}");
     }
     let mut conditions: Vec<&str> = Vec::new();
     for sentence in rows.all().iter().flat_map(|row| &row.conditions) {
@@ -29,7 +26,7 @@ pub(super) fn whole(rows: &Rows) -> String {
     format!(
         "{preface}\n`scripts/bench defaults` writes this page from \
          [defaults.json](defaults.json).\n\
-         {}\nThe host took at most {steal:.0} % of the CPUs during a row.\n{}\n{method}",
+         {}\nThe host took at most {steal:.0} % of the CPUs during a row.\n{}",
         conditions.join("\n"),
         tables(rows),
     )
@@ -125,19 +122,7 @@ fn peak(side: Side, figures: &Figures) -> Vec<String> {
     ]
 }
 
-pub(super) fn write_summaries(rows: &Rows) -> Result<()> {
-    for (path, shows_starved) in [("docs/reference/benchmarks.md", true), ("README.md", false)] {
-        let file = in_clone(path);
-        let page = std::fs::read_to_string(&file).context(path)?;
-        let page = pages::with_part(&page, "defaults", &summary(rows, shows_starved));
-        pages::write(&file, &page.context(path)?)?;
-    }
-    Ok(())
-}
-
-/// Returns the summary table. Without `shows_starved`, the figure of a CPU-starved Kafka is
-/// replaced by the mark †, unless it is better than one of Ottla's.
-fn summary(rows: &Rows, shows_starved: bool) -> String {
+pub(super) fn summary(rows: &Rows) -> String {
     let mut keys: Vec<_> = rows
         .all()
         .iter()
@@ -148,11 +133,10 @@ fn summary(rows: &Rows, shows_starved: bool) -> String {
         return NOTHING.to_owned();
     }
     let mut text = head(
-        "brokers | partitions | 99th percentile, ms: Ottla | on a slow disk | Kafka | \
-         peak, MB/s: Ottla | on a slow disk | Kafka | bare loop",
+        "brokers | partitions | 99th percentile, ms: Ottla | Kafka | peak, MB/s: Ottla | Kafka",
     );
     for (brokers, shape) in keys {
-        let cells = summary_cells(rows, (brokers, shape), shows_starved).join(" | ");
+        let cells = summary_cells(rows, brokers, shape).join(" | ");
         text += &format!("| {brokers} | {} | {cells} |\n", shape.name());
     }
     if text.contains('†') {
@@ -162,47 +146,19 @@ fn summary(rows: &Rows, shows_starved: bool) -> String {
     text
 }
 
-fn summary_cells(
-    rows: &Rows,
-    (brokers, shape): (usize, Shape),
-    shows_starved: bool,
-) -> Vec<String> {
+fn summary_cells(rows: &Rows, brokers: usize, shape: Shape) -> Vec<String> {
     let of = |side| rows.figures(brokers, shape, side);
-    let ours = || [Side::Fast, Side::Slow].into_iter().filter_map(of);
-    let cell = |side, text: String, is_starved, is_ahead| match mark(side, is_starved) {
-        mark if shows_starved || is_ahead || mark.is_empty() => text + mark,
-        mark => mark.trim().to_owned(),
-    };
     let tails = |side| {
-        let tail = |(at, one): (usize, &OpenLoop)| {
-            let is_ahead =
-                !one.was_cut_off && ours().any(|our| one.p99_ms < our.open_loops[at].p99_ms);
-            cell(
-                side,
-                milliseconds(one, one.p99_ms),
-                one.is_starved(),
-                is_ahead,
-            )
-        };
-        let cells: Vec<_> = of(side)?.open_loops.iter().enumerate().map(tail).collect();
+        let tail = |one: &OpenLoop| milliseconds(one, one.p99_ms) + mark(side, one.is_starved());
+        let cells: Vec<_> = of(side)?.open_loops.iter().map(tail).collect();
         (!cells.is_empty()).then(|| cells.join(" / "))
     };
     let peak = |side| {
         let figures = of(side)?;
-        let rate = figures.peak.megabytes_per_second;
-        let is_ahead = ours().any(|our| rate > our.peak.megabytes_per_second);
-        Some(cell(side, short(rate), figures.peak_is_starved(), is_ahead))
+        Some(short(figures.peak.megabytes_per_second) + mark(side, figures.peak_is_starved()))
     };
-    let bare = rows
-        .figures(brokers, shape, Side::Fast)
-        .and_then(|one| one.bare.as_ref());
-    let bare = bare.map(|bare| short(bare.megabytes_per_second));
-    let sides = [Side::Fast, Side::Slow, Side::Kafka];
-    let cells = sides
-        .map(tails)
-        .into_iter()
-        .chain(sides.map(peak))
-        .chain([bare]);
+    let sides = [Side::Fast, Side::Kafka];
+    let cells = sides.map(tails).into_iter().chain(sides.map(peak));
     cells.map(or_dash).collect()
 }
 
@@ -230,10 +186,11 @@ mod tests {
     }
 
     #[test]
-    fn a_starved_kafka_is_marked_and_the_readme_has_its_figure_only_where_it_is_ahead() {
-        let line = |kafka| format!("| 7 / 50 | - | 7 / {kafka} | 40 | - | 40 | - |\n\n† ");
-        assert!(summary(&with_tails(50, 900), true).contains(&line("900 †")));
-        assert!(summary(&with_tails(50, 900), false).contains(&line("†")));
-        assert!(summary(&with_tails(50, 20), false).contains(&line("20 †")));
+    fn a_starved_kafka_is_marked_and_a_busy_ottla_is_not() {
+        let text = summary(&with_tails(50, 900));
+        assert!(
+            text.contains("| 7 / 50 | 7 / 900 † | 40 | 40 |\n\n† "),
+            "{text}"
+        );
     }
 }

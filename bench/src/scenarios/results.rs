@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::table::{Book, Scenario, Syncs};
+use super::table::{Book, SCENARIOS, Scenario, Syncs};
 use super::{Plan, Side, plot};
+use crate::options::in_clone;
 use crate::peer::Kind;
 use crate::report::{Report, median, short};
 use crate::{pages, process};
@@ -293,7 +294,33 @@ impl<'a> Results<'a> {
             self.write("svg", &plot::draw(&rows))?;
             page += &format!("\n![The main ratios of the tables below]({name}.svg)\n");
         }
+        let manual = in_clone("docs/contributing/benchmarks").canonicalize().ok();
+        if *name == SCENARIOS.name && self.folder.canonicalize().ok() == manual {
+            pages::write_summary(name, &self.summary())?;
+        }
         self.write("md", &(page + &sections))
+    }
+
+    /// Returns the figures that `summary.txt` selects, as the table for the page of results.
+    fn summary(&self) -> String {
+        let row = |line: &str| {
+            let (id, rest) = line.split_once(" | ")?;
+            let (name, label) = rest.split_once(" | ")?;
+            let measured = self.by_id.get(id).filter(|one| one.is_beside_kafka())?;
+            let figure = measured.figure(name)?;
+            let [ottla, kafka] = [0, 1].map(|side| cell(&figure.of(side)));
+            let mark = if measured.kafka_was_starved() {
+                " †"
+            } else {
+                ""
+            };
+            Some(format!("| {label} | {ottla} | {kafka}{mark} | {id} |\n"))
+        };
+        let rows: String = include_str!("summary.txt")
+            .lines()
+            .filter_map(row)
+            .collect();
+        pages::head("measurement | Ottla | Kafka | scenario") + &rows
     }
 
     fn write(&self, extension: &str, text: &str) -> Result<()> {
