@@ -15,11 +15,12 @@ use crate::{drain, paced, process, replay, stored};
 
 const BATCH_BYTES: usize = 262_144;
 
-/// `live` is the producer's rate in bytes per second, and how long the producer is measured alone.
+/// A producer writes `bytes_per_second` during the read. It is first measured `alone`.
 pub fn measure(
     target: &Target,
     bytes: u64,
-    live: (f64, Duration),
+    bytes_per_second: f64,
+    alone: Duration,
     report: &mut Report,
 ) -> Result<()> {
     let topic = target.topic(1, &[])?;
@@ -32,8 +33,9 @@ pub fn measure(
         let before = process::read_bytes(pid)?;
         Ok((drain::run(&old)?, process::read_bytes(pid)? - before))
     };
+    let name = "during the catch-up";
     let ((read, from_disk), cpu, _) = target.writing(bytes, || {
-        paced::beside(target, live, ("during the catch-up", report), catch_up)
+        paced::beside(target, bytes_per_second, alone, name, report, catch_up)
     })?;
     stored::agree(&target.bootstrap, &topic, written.records, read.records)?;
     let mut add = |figure: &str, value: f64| report.add(target.kind, figure, value);

@@ -48,10 +48,10 @@ const ALONE: Duration = Duration::from_secs(5);
 const LIMIT: Duration = Duration::from_secs(180);
 
 pub fn run(plan: &Plan) -> Result<()> {
-    let log = ((plan.gigabytes * 1e9) as u64, plan.versions);
+    let bytes = (plan.gigabytes * 1e9) as u64;
     plan.common
         .loading(plan.pairs, &SETTINGS, plan.durability, |target, report| {
-            measure(target, log, ALONE, report).map(drop)
+            measure(target, bytes, plan.versions, ALONE, report).map(drop)
         })
 }
 
@@ -59,7 +59,8 @@ pub fn run(plan: &Plan) -> Result<()> {
 /// its number.
 pub fn measure(
     target: &Target,
-    (bytes, versions): (u64, u64),
+    bytes: u64,
+    versions: u64,
     alone: Duration,
     report: &mut Report,
 ) -> Result<(String, HashMap<u64, u64>)> {
@@ -87,12 +88,7 @@ pub fn measure(
         Ok(began.elapsed())
     };
     let (took, cpu, of_producer) = target.writing(bytes / 4, || {
-        paced::beside(
-            target,
-            (5e6, alone),
-            ("during the compaction", report),
-            work,
-        )
+        paced::beside(target, 5e6, alone, "during the compaction", report, work)
     })?;
     // Report no figure if the log is so small that the producer's cost masks the compaction's.
     let cpu = if cpu > of_producer {

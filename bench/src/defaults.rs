@@ -187,8 +187,8 @@ impl Plan {
         if brokers > 1 {
             return replicas::start(side.kind(), &places, &settings);
         }
-        let ports = (free_port()?, free_port()?);
-        Ok(vec![Peer::start_at(side.kind(), &places, ports, settings)?])
+        let peer = Peer::start_at(side.kind(), &places, free_port()?, free_port()?, settings)?;
+        Ok(vec![peer])
     }
 
     fn warm_up_of(&self, side: Side, brokers: usize) -> Duration {

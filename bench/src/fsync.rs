@@ -32,18 +32,27 @@ const TRIAL: u64 = 50;
 const BARE_RECORDS_PER_SECOND: f64 = 20_000.0;
 
 pub fn run(plan: &Plan) -> Result<()> {
-    let shape = (plan.producers, plan.partitions);
+    let once = |target: &Target, report: &mut Report| {
+        measure(
+            target,
+            plan.producers,
+            plan.partitions,
+            plan.seconds,
+            report,
+        )
+    };
     plan.common
         .loading(plan.pairs, &[], Durability::Commit, |target, report| {
             // An unmeasured run warms up the JVM's JIT compiler.
-            measure(target, shape, plan.seconds, &mut Report::default())?;
-            measure(target, shape, plan.seconds, report)
+            once(target, &mut Report::default())?;
+            once(target, report)
         })
 }
 
 pub fn measure(
     target: &Target,
-    (producers, partitions): (usize, i32),
+    producers: usize,
+    partitions: i32,
     seconds: f64,
     report: &mut Report,
 ) -> Result<()> {

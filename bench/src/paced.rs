@@ -96,8 +96,10 @@ impl Paced {
 /// have used.
 pub(crate) fn beside<T>(
     target: &Target,
-    (bytes_per_second, span): (f64, Duration),
-    (name, report): (&str, &mut Report),
+    bytes_per_second: f64,
+    span: Duration,
+    name: &str,
+    report: &mut Report,
     work: impl FnOnce() -> Result<T>,
 ) -> Result<(T, f64, f64)> {
     let live = Load {

@@ -92,21 +92,21 @@ impl Peer {
     /// Like `start`, with additional lines of `server.properties`.
     pub fn start_with(kind: Kind, places: &Places, settings: &[&str]) -> Result<Peer> {
         let settings = settings.iter().map(|line| (*line).to_owned()).collect();
-        Peer::start_at(kind, places, (free_port()?, free_port()?), settings)
+        Peer::start_at(kind, places, free_port()?, free_port()?, settings)
     }
 
     /// Like `start_with`, on ports that were chosen in advance.
     pub fn start_at(
         kind: Kind,
         places: &Places,
-        (port, second_port): (u16, u16),
+        port: u16,
+        second_port: u16,
         settings: Vec<String>,
     ) -> Result<Peer> {
         fs::create_dir_all(&places.data)?;
         let folder = TempDir::with_prefix_in("bench-", &places.data)?;
         let started = Instant::now();
-        let ports = (port, second_port);
-        let child = spawn(kind, places, (folder.path(), ports), &settings)?;
+        let child = spawn(kind, places, folder.path(), port, second_port, &settings)?;
         let mut peer = Peer {
             kind,
             bootstrap: format!("127.0.0.1:{port}"),
@@ -129,7 +129,9 @@ impl Peer {
         self.child = spawn(
             self.kind,
             &self.places,
-            (self.folder.path(), (self.port, self.second_port)),
+            self.folder.path(),
+            self.port,
+            self.second_port,
             &self.settings,
         )?;
         self.ready = self.wait_until_ready(started)?;
@@ -263,7 +265,9 @@ fn ottla_command(places: &Places) -> Command {
 fn spawn(
     kind: Kind,
     places: &Places,
-    (folder, (port, second_port)): (&Path, (u16, u16)),
+    folder: &Path,
+    port: u16,
+    second_port: u16,
     settings: &[String],
 ) -> Result<Child> {
     let log = File::options()

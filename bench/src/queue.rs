@@ -79,7 +79,8 @@ fn turn(plan: &Plan, kind: Kind, places: &Places, report: &mut Report) -> Result
             let progress = Progress::new(records, plan);
             round(
                 &peer,
-                (&format!("queue-{groups}"), *workers),
+                &format!("queue-{groups}"),
+                *workers,
                 progress,
                 report,
             )
@@ -99,7 +100,8 @@ fn turn(plan: &Plan, kind: Kind, places: &Places, report: &mut Report) -> Result
 
 fn round(
     peer: &Peer,
-    (group, count): (&str, u32),
+    group: &str,
+    count: u32,
     progress: Progress,
     report: &mut Report,
 ) -> Result<()> {

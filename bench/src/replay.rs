@@ -163,7 +163,7 @@ pub fn run_with(load: &Load, access: &Access) -> Result<Outcome> {
             .map(|index| {
                 let partition = index as i32 % load.partitions;
                 let batch = &batch;
-                scope.spawn(move || send((load, access), partition, batch, requests))
+                scope.spawn(move || send(load, access, partition, batch, requests))
             })
             .collect();
         senders
@@ -194,7 +194,8 @@ pub(crate) fn connect(address: &str, access: &Access) -> Result<Stream> {
 }
 
 fn send(
-    (load, access): (&Load, &Access),
+    load: &Load,
+    access: &Access,
     partition: i32,
     batch: &[u8],
     requests: u64,

@@ -77,8 +77,8 @@ fn settings(kind: Kind) -> Result<Vec<Settings>> {
 pub fn start(kind: Kind, places: &Places, further: &[String]) -> Result<Vec<Peer>> {
     // Start the brokers concurrently, because none is ready until a majority is running.
     std::thread::scope(|scope| {
-        let start = |(ports, lines): Settings| {
-            Peer::start_at(kind, places, ports, [&lines, further].concat())
+        let start = |((port, second_port), lines): Settings| {
+            Peer::start_at(kind, places, port, second_port, [&lines, further].concat())
         };
         let starting = settings(kind)?.into_iter();
         let starting: Vec<_> = starting

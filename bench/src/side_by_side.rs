@@ -117,7 +117,7 @@ fn turn(plan: &Plan, kind: Kind, places: &Places, report: &mut Report) -> Result
         Ok(())
     })?;
     report.add(kind, "CPU when idle, % of a core", cpu / 5.0 * 100.0);
-    both_sizes(plan, (&peer, &Way::plain(&peer)), report)?;
+    both_sizes(plan, &peer, &Way::plain(&peer), report)?;
     compressed(plan, &peer, report)?;
     let peak = process::peak_resident_bytes(peer.pid())? as f64 / 1e6;
     report.add(kind, "most resident memory, MB", peak);
@@ -125,14 +125,14 @@ fn turn(plan: &Plan, kind: Kind, places: &Places, report: &mut Report) -> Result
     Ok(())
 }
 
-pub(crate) fn both_sizes(plan: &Plan, to: (&Peer, &Way), report: &mut Report) -> Result<()> {
+pub(crate) fn both_sizes(plan: &Plan, peer: &Peer, way: &Way, report: &mut Report) -> Result<()> {
     for (size, batch_bytes) in BATCHES {
-        let name = format!("{size}{}", to.1.name);
+        let name = format!("{size}{}", way.name);
         let topic = format!("warm-{}", name.replace(' ', "-"));
         let warm_up = plan.warm_up * GB;
-        produce(plan, to, &topic, batch_bytes, warm_up)?;
-        fetch(to, &topic, batch_bytes, warm_up)?;
-        batches(plan, to, (&name, batch_bytes), report)?;
+        produce(plan, peer, way, &topic, batch_bytes, warm_up)?;
+        fetch(peer, way, &topic, batch_bytes, warm_up)?;
+        batches(plan, peer, way, &name, batch_bytes, report)?;
     }
     Ok(())
 }
@@ -140,8 +140,10 @@ pub(crate) fn both_sizes(plan: &Plan, to: (&Peer, &Way), report: &mut Report) ->
 /// Measures one batch size: produces to a topic, and then fetches it while it is in the page cache.
 fn batches(
     plan: &Plan,
-    to @ (peer, _): (&Peer, &Way),
-    (name, batch_bytes): (&str, usize),
+    peer: &Peer,
+    way: &Way,
+    name: &str,
+    batch_bytes: usize,
     report: &mut Report,
 ) -> Result<()> {
     let topic = format!("measured-{}", name.replace(' ', "-"));
@@ -162,10 +164,10 @@ fn batches(
         let rate = gigabytes * 1000.0 / elapsed.as_secs_f64();
         report.add(peer.kind, &format!("{row}: MB/s"), rate);
     };
-    let write = || peer.cpu_of(|| produce(plan, to, &topic, batch_bytes, total));
+    let write = || peer.cpu_of(|| produce(plan, peer, way, &topic, batch_bytes, total));
     let (written, cpu, own) = ballast::during(peer.folder(), total as u64, write)?;
     rows("produce", written.bytes, written.elapsed, cpu, own);
-    let (read, cpu, own) = peer.cpu_of(|| fetch(to, &topic, batch_bytes, total))?;
+    let (read, cpu, own) = peer.cpu_of(|| fetch(peer, way, &topic, batch_bytes, total))?;
     rows("fetch", read.bytes, read.elapsed, cpu, own);
     stored::check(&peer.bootstrap, &topic, written.records)?;
     let p99_ms = written.latency_us.value_at_quantile(0.99) as f64 / 1000.0;
@@ -209,7 +211,8 @@ fn create(plan: &Plan, peer: &Peer, topic: &str) -> Result<()> {
 
 fn produce(
     plan: &Plan,
-    (peer, way): (&Peer, &Way),
+    peer: &Peer,
+    way: &Way,
     topic: &str,
     batch_bytes: usize,
     total_bytes: f64,
@@ -226,7 +229,8 @@ fn load(peer: &Peer, topic: &str, batch_bytes: usize, total_bytes: f64) -> repla
 
 /// Reads back what [`produce`] has written.
 fn fetch(
-    (peer, way): (&Peer, &Way),
+    peer: &Peer,
+    way: &Way,
     topic: &str,
     batch_bytes: usize,
     total: f64,

@@ -48,7 +48,7 @@ pub fn count(bootstrap: &str, topic: &str) -> Result<Count> {
                 let start = client.offset(topic, partition, EARLIEST)?;
                 let end = client.end_offset(topic, partition)?;
                 count.deleted += u64::try_from(start)?;
-                read(&mut client, (topic, partition), 0, start..end, &mut count)?;
+                read(&mut client, topic, partition, 0, start..end, &mut count)?;
             }
         }
         Ok(count)
@@ -88,7 +88,8 @@ pub fn between(bootstrap: &str, topic: &str, sent: RangeInclusive<u64>, read: u6
 /// Adds a partition's records in `offsets`, at isolation level `level`, to `count`.
 pub fn read(
     client: &mut Client,
-    from: (&str, i32),
+    topic: &str,
+    partition: i32,
     level: i8,
     offsets: Range<i64>,
     count: &mut Count,
@@ -97,7 +98,8 @@ pub fn read(
     let mut deadline = Instant::now() + LIMIT;
     while offset < end {
         ensure!(Instant::now() < deadline, "nothing comes at {offset}");
-        let response: FetchResponse = client.call(FETCH_VERSION, &fetch(from, level, offset))?;
+        let response: FetchResponse =
+            client.call(FETCH_VERSION, &fetch(topic, partition, level, offset))?;
         let mut found = response.responses.into_iter().flat_map(|t| t.partitions);
         let found = found.next().context("an empty answer")?;
         ensure!(found.error_code == 0, "fetch: error {}", found.error_code);
@@ -128,7 +130,7 @@ pub fn read(
     Ok(())
 }
 
-fn fetch((topic, partition): (&str, i32), level: i8, offset: i64) -> FetchRequest {
+fn fetch(topic: &str, partition: i32, level: i8, offset: i64) -> FetchRequest {
     let partition = FetchPartition::default()
         .with_partition(partition)
         .with_fetch_offset(offset)

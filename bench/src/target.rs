@@ -117,8 +117,8 @@ impl Target {
             Ok(())
         })?;
         let settings = [owned(settings), self.durability.of_topic(self.kind)].concat();
-        let shape = (partitions, self.replicas);
-        let refused = client.create_replicated(std::slice::from_ref(&name), shape, &settings)?;
+        let names = std::slice::from_ref(&name);
+        let refused = client.create_replicated(names, partitions, self.replicas, &settings)?;
         ensure!(refused.is_empty(), "create {}", refused.join(", "));
         self.topics.borrow_mut().push(name.clone());
         with_retries(|| client.leaders(&name, replicas))?;

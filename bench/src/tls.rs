@@ -49,8 +49,8 @@ pub fn run(plan: &Plan) -> Result<()> {
             access: access.clone(),
         };
         let mut peer = start(places, kind, &secure.address, &store)?;
-        both_sizes(plan, (&peer, &Way::plain(&peer)), report)?;
-        both_sizes(plan, (&peer, &secure), report)?;
+        both_sizes(plan, &peer, &Way::plain(&peer), report)?;
+        both_sizes(plan, &peer, &secure, report)?;
         peer.stop().map(drop)
     })
 }
@@ -81,5 +81,5 @@ fn start(places: &Places, kind: Kind, secure: &str, store: &Path) -> Result<Peer
         "ssl.keystore.type=PEM".into(),
         format!("ssl.keystore.location={}", store.display()),
     ];
-    Peer::start_at(kind, places, (port, second_port), settings)
+    Peer::start_at(kind, places, port, second_port, settings)
 }

@@ -333,7 +333,7 @@ fn produce(
         run.began.get_or_init(Instant::now);
         let sent = std::thread::scope(|scope| {
             let senders = producers.iter().enumerate().map(|(index, producer)| {
-                scope.spawn(move || send((index, producer), topic, load, values, run))
+                scope.spawn(move || send(index, producer, topic, load, values, run))
             });
             let senders: Vec<_> = senders.collect();
             meanwhile()?;
@@ -408,7 +408,8 @@ fn values(load: &Load<'_>) -> Vec<Vec<u8>> {
 
 /// Sends one producer's share of the records, and returns how many it sent.
 fn send(
-    (index, producer): (usize, &Producer),
+    index: usize,
+    producer: &Producer,
     topic: &str,
     load: &Load<'_>,
     values: &[Vec<u8>],

@@ -58,7 +58,9 @@ const PAGE_BYTES: usize = 4 << 10;
 /// Returns the CPU-seconds per GB, and a checksum of the bytes read.
 fn go_through(
     file: &dyn DiskFile,
-    (pass, size, len_bytes): (Pass, u64, u64),
+    pass: Pass,
+    size: u64,
+    len_bytes: u64,
     way: Way,
 ) -> Result<(f64, u32)> {
     if pass == Pass::Cold {
@@ -110,7 +112,7 @@ pub fn run(folder: &Path, mebibytes: u64) -> Result<()> {
             for _ in 0..ROUNDS {
                 let mut sums = Vec::new();
                 for (way, best) in WAYS.into_iter().zip(&mut best) {
-                    let (seconds, sum) = go_through(&*file, (pass, size, mebibytes << 20), way)?;
+                    let (seconds, sum) = go_through(&*file, pass, size, mebibytes << 20, way)?;
                     *best = seconds.min(*best);
                     sums.push(sum);
                 }

@@ -67,14 +67,15 @@ impl Client {
         partitions: i32,
         configs: &[(String, String)],
     ) -> Result<Vec<String>> {
-        self.create_replicated(names, (partitions, 1), configs)
+        self.create_replicated(names, partitions, 1, configs)
     }
 
     /// Like `create_topics`, with a replication factor.
     pub fn create_replicated(
         &mut self,
         names: &[String],
-        (partitions, replicas): (i32, i16),
+        partitions: i32,
+        replicas: i16,
         configs: &[(String, String)],
     ) -> Result<Vec<String>> {
         let configs = configs.iter().map(|(name, value)| {

@@ -32,7 +32,7 @@ pub(super) fn replicated(turn: &mut Turn<'_>) -> Result<()> {
             done.used.cpu_seconds,
         );
         target.clean()?;
-        open_loop(turn, &target, ("", RATE), turn.span(60.0))
+        open_loop(turn, &target, "", RATE, turn.span(60.0))
     };
     turn.warm_up *= super::COLD_FACTOR;
     turn.warm(steady)?;
@@ -59,7 +59,8 @@ pub(super) fn replicated(turn: &mut Turn<'_>) -> Result<()> {
 pub(super) fn open_loop(
     turn: &mut Turn<'_>,
     target: &Target,
-    (prefix, rate): (&str, f64),
+    prefix: &str,
+    rate: f64,
     span: Duration,
 ) -> Result<()> {
     for acks in ["all", "1"] {

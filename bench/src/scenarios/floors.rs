@@ -174,8 +174,9 @@ fn throughput(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
     let rate = done.records as f64 / done.elapsed.as_secs_f64();
     turn.add("16 partitions, 100 B, encoded once: records/s", rate);
     let fill = target.replay(16_384, turn.amount(1e9))?;
-    let written = (&*fill.topic, replay::run(&fill)?.records);
-    records::consume(turn, target, "consume one partition, 1 KB", written).map(drop)
+    let written = replay::run(&fill)?.records;
+    let row = "consume one partition, 1 KB";
+    records::consume(turn, target, row, &fill.topic, written).map(drop)
 }
 
 fn group(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
@@ -252,15 +253,10 @@ fn footprint(turn: &mut Turn<'_>) -> Result<()> {
 fn latency(turn: &mut Turn<'_>) -> Result<()> {
     let peers = replicas::start(turn.kind, turn.places, &[])?;
     let target = Target::of_all(&peers, turn.durability);
-    cluster::open_loop(turn, &target, ("", 1000.0), turn.span(10.0))?;
-    cluster::open_loop(
-        turn,
-        &target,
-        ("at 5,000: ", cluster::RATE),
-        turn.span(10.0),
-    )
+    cluster::open_loop(turn, &target, "", 1000.0, turn.span(10.0))?;
+    cluster::open_loop(turn, &target, "at 5,000: ", cluster::RATE, turn.span(10.0))
 }
 
 fn partitions(turn: &mut Turn<'_>) -> Result<()> {
-    sized::partitions(turn, (1000, 10), turn.span(20.0), turn.span(10.0))
+    sized::partitions(turn, 1000, 10, turn.span(20.0), turn.span(10.0))
 }

@@ -31,7 +31,8 @@ impl Turn<'_> {
     fn control(
         &mut self,
         target: &Target,
-        (row, cost): (&str, f64),
+        row: &str,
+        cost: f64,
         bare: impl FnOnce(&Path) -> Result<f64>,
     ) -> Result<()> {
         if let Some(folder) = &target.scratch {
@@ -61,7 +62,7 @@ pub(super) fn one_partition(turn: &mut Turn<'_>, target: &Target) -> Result<()> 
         let cost = turn.moved(row, load.bytes(), done.used.seconds, done.used.cpu_seconds);
         if record_bytes == 1000 {
             let bare = |folder: &Path| control::produce(folder, batch_bytes, load.bytes());
-            turn.control(target, (row, cost), bare)?;
+            turn.control(target, row, cost, bare)?;
         }
     }
     Ok(())
@@ -148,7 +149,8 @@ pub(super) fn consume(
     turn: &mut Turn<'_>,
     target: &Target,
     row: &str,
-    (topic, records): (&str, u64),
+    topic: &str,
+    records: u64,
 ) -> Result<f64> {
     let (mut read, mut bytes, mut first, mut seconds) = (0, 0, None, f64::NAN);
     // Time from the first record to the last, because the client detects the end only after a long
@@ -172,7 +174,7 @@ pub(super) fn warm_read(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
     // Read the topic once first, so that it is cached regardless of how it was written.
     stored::check(&target.bootstrap, &load.topic, written.records)?;
     target.settle()?;
-    let cost = consume(turn, target, "librdkafka", (&load.topic, written.records))?;
+    let cost = consume(turn, target, "librdkafka", &load.topic, written.records)?;
     let all = drain::Load::of(&load, &written)?;
     let (read, cpu) = target.cpu_of(|| drain::run(&all))?;
     stored::agree(
@@ -182,7 +184,7 @@ pub(super) fn warm_read(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
         read.records,
     )?;
     turn.moved("drain", read.bytes, read.elapsed.as_secs_f64(), cpu);
-    turn.control(target, ("librdkafka", cost), |folder| {
+    turn.control(target, "librdkafka", cost, |folder| {
         control::fetch(folder, read.bytes)
     })
 }
@@ -229,7 +231,7 @@ pub(super) fn compressed(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
             load.bytes(),
             done.used.seconds,
             done.used.cpu_seconds,
-        ) + consume(turn, target, &read, (&topic, load.all_records()))?;
+        ) + consume(turn, target, &read, &topic, load.all_records())?;
         turn.add(&format!("{name}, both: CPU-s/GB"), cost);
         let unknown = replay::Load {
             codec,

@@ -19,7 +19,7 @@ const WAVES: usize = 5;
 
 pub(super) fn synced(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
     let span = turn.span(60.0);
-    fsync::measure(target, (50, 4), span.as_secs_f64(), &mut turn.report)?;
+    fsync::measure(target, 50, 4, span.as_secs_f64(), &mut turn.report)?;
     let load = Load {
         partitions: 4,
         producers: 50,
@@ -33,8 +33,8 @@ pub(super) fn synced(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
 }
 
 pub(super) fn cold_read(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
-    let live = (20e6, turn.span(10.0));
-    cold::measure(target, turn.amount(8e9), live, &mut turn.report)
+    let alone = turn.span(10.0);
+    cold::measure(target, turn.amount(8e9), 20e6, alone, &mut turn.report)
 }
 
 pub(super) fn dense(turn: &mut Turn<'_>) -> Result<()> {
@@ -42,12 +42,13 @@ pub(super) fn dense(turn: &mut Turn<'_>) -> Result<()> {
     let idle = turn
         .span(60.0)
         .max(Duration::from_secs(turn.count(20) as u64));
-    partitions(turn, (100, 100), settle, idle)
+    partitions(turn, 100, 100, settle, idle)
 }
 
 pub(super) fn partitions(
     turn: &mut Turn<'_>,
-    (topics, partitions): (usize, i32),
+    topics: usize,
+    partitions: i32,
     settle: Duration,
     idle: Duration,
 ) -> Result<()> {
@@ -139,8 +140,8 @@ pub(super) fn transact(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
 }
 
 pub(super) fn compact(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
-    let (log, alone) = ((turn.amount(5e9), 10), turn.span(10.0));
-    let (topic, written) = compaction::measure(target, log, alone, &mut turn.report)?;
+    let (bytes, alone) = (turn.amount(5e9), turn.span(10.0));
+    let (topic, written) = compaction::measure(target, bytes, 10, alone, &mut turn.report)?;
     let number = |bytes: &[u8]| bytes.first_chunk().copied().map(u64::from_be_bytes);
     let mut read = HashMap::new();
     real_client::consume(&target.bootstrap, &topic, 1, |key, value| {

@@ -32,7 +32,7 @@ pub(super) fn measure(
             let (began, mut bytes) = (Instant::now(), 0);
             while bytes == 0 || began.elapsed() < duration {
                 let mut count = Count::default();
-                read(&mut client, (&log.topic, 0), level, 0..end, &mut count)?;
+                read(&mut client, &log.topic, 0, level, 0..end, &mut count)?;
                 let records = count.records;
                 ensure!(records == expected, "{name}: {records} of {expected}");
                 bytes += count.bytes;

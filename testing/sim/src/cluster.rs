@@ -630,7 +630,7 @@ impl World {
                     if line == (slow, Channel::Markers) && self.clock.elapsed() < until {
                         continue;
                     }
-                    txn_sender.step(me, (line, self.reachability(id, machine)), defect)?;
+                    txn_sender.step(me, line, self.reachability(id, machine), defect)?;
                 }
             }
         }

@@ -174,7 +174,7 @@ impl ConsumerMember {
             Asked::Heartbeat(heard) => self.heard(frame, &heard, model)?,
             Asked::Leave => self.left(frame)?,
             Asked::Commit { key, offset, heard } => {
-                self.committed(frame, (&key, offset), &heard, model)?
+                self.committed(frame, &key, offset, &heard, model)?
             }
             Asked::Fetch { key, at_least } => member::fetched(frame, &key, at_least, model)?,
         };
@@ -224,7 +224,8 @@ impl ConsumerMember {
     fn committed(
         &mut self,
         frame: Bytes,
-        (key, offset): (&Key, i64),
+        key: &Key,
+        offset: i64,
         heard: &ModelSnapshot,
         model: &mut GroupModel,
     ) -> Result<i32, Violation> {

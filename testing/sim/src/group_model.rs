@@ -172,7 +172,8 @@ impl GroupModel {
     pub(crate) fn assigned(
         &mut self,
         group: &str,
-        (generation, member): (i32, &str),
+        generation: i32,
+        member: &str,
         assignment: &Bytes,
     ) -> Result<(), Violation> {
         let known = self.groups.entry(group.to_owned()).or_default();

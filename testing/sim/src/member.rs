@@ -331,8 +331,12 @@ impl Member {
         let code = ErrorCode(reply.error_code);
         self.state = MemberState::Outside;
         if code == ErrorCode::NONE {
-            let told_to = (self.generation, self.id.as_str());
-            model.assigned(&self.group, told_to, &reply.assignment)?;
+            model.assigned(
+                &self.group,
+                self.generation,
+                self.id.as_str(),
+                &reply.assignment,
+            )?;
             let partitions = reply.assignment.iter().map(|p| i32::from(*p)).collect();
             self.state = MemberState::Inside { partitions };
         } else {

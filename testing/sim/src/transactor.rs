@@ -201,7 +201,8 @@ impl Transactor {
         &mut self,
         link: &mut Link,
         now: Duration,
-        (ledger, rng): (&mut Ledger, &mut StdRng),
+        ledger: &mut Ledger,
+        rng: &mut StdRng,
     ) {
         if self.awaited.is_some() || now < self.rests_until || self.is_done() {
             return;
@@ -346,7 +347,8 @@ impl Transactor {
         &mut self,
         frame: Bytes,
         now: Duration,
-        (ledger, rng): (&mut Ledger, &mut StdRng),
+        ledger: &mut Ledger,
+        rng: &mut StdRng,
     ) -> Result<(), Violation> {
         let (error, next_producer) = self.read(frame)?;
         let error = ErrorCode(error);

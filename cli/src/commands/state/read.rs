@@ -242,7 +242,7 @@ pub(super) fn dump(args: &DumpArgs, client: &ClientArgs) -> Outcome {
     let fill = |session: &mut Session, mut sink: Sink<'_>| {
         let state = session.state(&cut, &prefix)?;
         if !selection.is_plain() {
-            let count = select::each(session, client, (&state, &selection), args.limit, |entry| {
+            let count = select::each(session, client, &state, &selection, args.limit, |entry| {
                 sink.add(decoder.row(&cut.topic, || row::of_entry(entry)))
             })?;
             return Ok((state, count));
@@ -260,8 +260,14 @@ pub(super) fn dump(args: &DumpArgs, client: &ClientArgs) -> Outcome {
         Some(export) => {
             session.catch_interrupt()?;
             let state = session.state(&cut, &prefix)?;
-            let selected = (&state, &selection);
-            let count = dump_typed(&export, &mut session, client, selected, args.limit)?;
+            let count = dump_typed(
+                &export,
+                &mut session,
+                client,
+                &state,
+                &selection,
+                args.limit,
+            )?;
             (state, count)
         }
         None => (args.destination).write(&mut session, client.output, "state", &cut, fill)?,
@@ -278,7 +284,8 @@ fn dump_typed(
     export: &Export<'_>,
     session: &mut Session,
     client: &ClientArgs,
-    (state, selection): (&State, &Selection),
+    state: &State,
+    selection: &Selection,
     limit: Option<u64>,
 ) -> Outcome<u64> {
     let mut schemas = ColumnSchemas::new(&state.cut.topic, session.schemas(client), client);
@@ -291,7 +298,7 @@ fn dump_typed(
                 take(&Input::of(partition, record))
             });
         }
-        count = select::each(session, client, (state, selection), limit, |entry| {
+        count = select::each(session, client, state, selection, limit, |entry| {
             take(&Input::of_owned(entry.partition, &entry.record))
         })?;
         Ok(())

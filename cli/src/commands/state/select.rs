@@ -70,7 +70,8 @@ pub(super) fn decode(
 pub(super) fn each(
     session: &mut Session,
     client: &ClientArgs,
-    (state, selection): (&State, &Selection),
+    state: &State,
+    selection: &Selection,
     limit: Option<u64>,
     mut take: impl FnMut(&Entry) -> Outcome,
 ) -> Outcome<u64> {

@@ -4,6 +4,7 @@
 //! -2.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use bytes::Bytes;
 use clap::Args;
@@ -40,9 +41,6 @@ struct Replica<'a> {
     at: &'a At,
     broker: i32,
 }
-
-/// The offset range that all replicas have. The start is inclusive and the end exclusive.
-type Range = (i64, i64);
 
 struct Digest {
     bytes: u64,
@@ -105,10 +103,10 @@ fn compare(
     for replica in replicas {
         end = end.min(fetch(cluster, replica, start, 1)?.high_watermark);
     }
-    let range = (start, end.max(start));
+    let range = start..end.max(start);
     let digests = replicas
         .iter()
-        .map(|replica| digest(cluster, replica, range));
+        .map(|replica| digest(cluster, replica, range.clone()));
     let digests = digests.collect::<Outcome<Vec<_>>>()?;
     let is_first = |one: &Digest| {
         let first = digests.first();
@@ -124,8 +122,8 @@ fn compare(
             replica.at.0,
             replica.at.1,
             replica.broker,
-            range.0,
-            range.1,
+            range.start,
+            range.end,
             digest.bytes,
             format!("{:032x}", digest.hash),
             status
@@ -182,11 +180,11 @@ fn wait_for_records(cluster: &mut Cluster, replica: &Replica<'_>, offset: i64) -
     }
 }
 
-fn digest(cluster: &mut Cluster, replica: &Replica<'_>, (from, to): Range) -> Outcome<Digest> {
+fn digest(cluster: &mut Cluster, replica: &Replica<'_>, offsets: Range<i64>) -> Outcome<Digest> {
     let mut hash = XxHash3_128::new();
     let mut bytes = 0;
-    let mut next = from;
-    while next < to {
+    let mut next = offsets.start;
+    while next < offsets.end {
         let records = fetch(cluster, replica, next, FETCH_BYTES)?.records;
         let before = next;
         let records: Bytes = records.unwrap_or_default();
@@ -195,8 +193,8 @@ fn digest(cluster: &mut Cluster, replica: &Replica<'_>, (from, to): Range) -> Ou
             let last = batch.header().last_offset().0;
             let (whole, after) = rest.split_at(batch.size_bytes());
             rest = after;
-            if last >= to {
-                next = to;
+            if last >= offsets.end {
+                next = offsets.end;
                 break;
             }
             if last >= next {

@@ -73,7 +73,13 @@ impl Group {
         });
     }
 
-    fn add_event(&mut self, partition: i32, record: &RecordRef<'_>, of: (&Fold, &mut Decode)) {
+    fn add_event(
+        &mut self,
+        partition: i32,
+        record: &RecordRef<'_>,
+        fold: &Fold,
+        decode: &mut Decode,
+    ) {
         let Some(slot) = self.slot(record) else {
             return;
         };
@@ -87,7 +93,7 @@ impl Group {
             slot.size_bytes += EVENT_BYTES + record.size_bytes();
         } else {
             slot.size_bytes -= slot.total.size_bytes();
-            slot.total.add(of.0, &event, of.1);
+            slot.total.add(fold, &event, decode);
             slot.size_bytes += slot.total.size_bytes();
         }
         let after = slot.size_bytes;
@@ -142,7 +148,7 @@ impl Groups {
         let mut pages = Pages::of(&self.state.cut, &self.events_of(&group));
         while let Some(page) = pages.next(brokers)? {
             page.each(|record| {
-                group.add_event(page.partition, record, (&self.fold, decode));
+                group.add_event(page.partition, record, &self.fold, decode);
                 group.shrink_to(self.memory_bytes);
                 Ok::<_, StateError>(())
             })?;

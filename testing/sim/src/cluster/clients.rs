@@ -110,8 +110,8 @@ impl World {
             Role::Consumer(consumer) => consumer.pump(link, &mut self.rng),
             Role::Member(member) => member.act(link, &mut self.groups, &mut self.rng),
             Role::Transactor(transactor) => {
-                let shared = (&mut self.ledger, &mut self.rng);
-                transactor.act(link, self.clock.elapsed(), shared);
+                let now = self.clock.elapsed();
+                transactor.act(link, now, &mut self.ledger, &mut self.rng);
             }
         }
         // Delay a transactional client's request, so that it arrives after the client has retried
@@ -151,8 +151,8 @@ impl World {
                 Role::Consumer(consumer) => consumer.receive(frame, &mut self.model)?,
                 Role::Member(member) => member.receive(frame, &mut self.groups)?,
                 Role::Transactor(transactor) => {
-                    let shared = (&mut self.ledger, &mut self.rng);
-                    transactor.receive(frame, self.clock.elapsed(), shared)?;
+                    let now = self.clock.elapsed();
+                    transactor.receive(frame, now, &mut self.ledger, &mut self.rng)?;
                 }
             }
         }

@@ -240,7 +240,7 @@ impl Run {
     ) -> Result<Option<i64>, Violation> {
         // Another request may have moved the start of the log since the last step.
         self.logs[at].observe(&self.world)?;
-        answers::check(&mut self.logs[at], (asked, answer), &mut self.counts)
+        answers::check(&mut self.logs[at], asked, answer, &mut self.counts)
     }
 
     /// Follows the newest metadata, and checks that the store has what it lists.

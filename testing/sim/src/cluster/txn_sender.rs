@@ -53,7 +53,8 @@ impl SimTxnSender {
     pub(super) fn step(
         &mut self,
         me: &Arc<Broker>,
-        (line, other): (Connection, Option<Leader<'_>>),
+        line: Connection,
+        other: Option<Leader<'_>>,
         defect: Option<Defect>,
     ) -> Result<(), Violation> {
         let now = me.clock.now();
@@ -77,7 +78,7 @@ impl SimTxnSender {
         if !self.running.contains_key(&line) && other.runs && other.hears && other.is_heard {
             self.sent += 1;
             let is_twice = self.sent.is_multiple_of(TWICE_EVERY);
-            if let Some((running, again)) = send(me, (line, &other), defect) {
+            if let Some((running, again)) = send(me, line, &other, defect) {
                 self.running.insert(line, running);
                 let again = Some(again).filter(|_| is_twice);
                 let again = again.map(|link| (line, link, other.process, now + LATE));
@@ -117,7 +118,8 @@ impl SimTxnSender {
 /// duplicate of the request.
 fn send(
     me: &Arc<Broker>,
-    (line, other): (Connection, &Leader<'_>),
+    line: Connection,
+    other: &Leader<'_>,
     defect: Option<Defect>,
 ) -> Option<(Running, Link)> {
     let call = me.inter_broker.take(|to, channel| (to, channel) == line)?;

@@ -131,7 +131,7 @@ impl Teller {
             }
             Step::Write(place, key, number) => {
                 let leader = world.known.get(place.0)?.get(place.1)?.leader;
-                let request = self.produce(place, (key, number), world.clock.wall_ms())?;
+                let request = self.produce(place, key, number, world.clock.wall_ms())?;
                 (
                     leader,
                     encode(1, 12, &request.with_transactional_id(Some(id))),
@@ -154,7 +154,8 @@ impl Teller {
     fn produce(
         &self,
         place: Place,
-        (key, number): ([u8; 2], i64),
+        key: [u8; 2],
+        number: i64,
         now_ms: i64,
     ) -> Option<api::ProduceRequest> {
         let ((id, epoch), sequence) = (self.producer, self.sequences.get(&place));

@@ -175,7 +175,8 @@ impl Oracle {
     pub(super) fn acquired(
         &mut self,
         fetch: &Exchange,
-        (offset, count): (i64, i16),
+        offset: i64,
+        count: i16,
         record: Option<&Record>,
         now: Duration,
     ) -> Result<(), Violation> {
@@ -254,12 +255,7 @@ impl Oracle {
     }
 
     /// Notes that a worker sends the acknowledgement of a delivery.
-    pub(super) fn send(
-        &mut self,
-        request: &Exchange,
-        (offset, count): (i64, i16),
-        kind: Kind,
-    ) -> Ack {
+    pub(super) fn send(&mut self, request: &Exchange, offset: i64, count: i16, kind: Kind) -> Ack {
         let history = &mut self.partition(request.topic).histories[offset as usize];
         let mut ack = Ack {
             offset,

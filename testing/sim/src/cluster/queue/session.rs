@@ -170,7 +170,7 @@ impl Session {
             return Ok(());
         };
         let request = self.request.take().expect("a request is in flight");
-        self.receive(member, (request, frame), world, oracle)
+        self.receive(member, request, frame, world, oracle)
     }
 
     fn send(
@@ -217,7 +217,7 @@ impl Session {
             };
             let of_topic = due.iter().filter(|((of, _), ..)| of == topic);
             let acks = of_topic
-                .map(|((_, offset), count, kind)| oracle.send(&exchange, (*offset, *count), *kind));
+                .map(|((_, offset), count, kind)| oracle.send(&exchange, *offset, *count, *kind));
             request
                 .partitions
                 .entry(*topic)
@@ -307,7 +307,8 @@ impl Session {
     fn receive(
         &mut self,
         member: &Member,
-        (request, frame): (Request, Bytes),
+        request: Request,
+        frame: Bytes,
         world: &mut World,
         oracle: &mut Oracle,
     ) -> Result<(), Violation> {
@@ -363,7 +364,7 @@ impl Session {
             if request.acquires && data.error_code == 0 && self.topics.contains(&topic) {
                 oracle.fetched(&exchange);
             }
-            self.take_records(member, (&exchange, &data), world, oracle)?;
+            self.take_records(member, &exchange, &data, world, oracle)?;
         }
         match fetched.values().find(|it| !it.acquired_records.is_empty()) {
             Some(data) => wrong(format!("a partition outside the session has {data:?}")),
@@ -375,7 +376,8 @@ impl Session {
     fn take_records(
         &mut self,
         member: &Member,
-        (exchange, data): (&Exchange, &share_fetch_response::PartitionData),
+        exchange: &Exchange,
+        data: &share_fetch_response::PartitionData,
         world: &mut World,
         oracle: &mut Oracle,
     ) -> Result<(), Violation> {
@@ -388,7 +390,7 @@ impl Session {
         for range in &data.acquired_records {
             for offset in range.first_offset..=range.last_offset {
                 let (count, record) = (range.delivery_count, records.get(&offset));
-                oracle.acquired(exchange, (offset, count), record, now)?;
+                oracle.acquired(exchange, offset, count, record, now)?;
                 let soon = Duration::from_millis(world.rng.random_range(0..80));
                 let (kind, takes, renews) = match world.rng.random_range(0..300) {
                     _ if record.is_none() => (Kind::Gap, Duration::ZERO, false),

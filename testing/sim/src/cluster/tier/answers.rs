@@ -24,7 +24,8 @@ struct Check<'a> {
 /// Checks an answer. Returns the offset after the records in it, if it has any.
 pub(super) fn check(
     log: &mut Log,
-    (asked, answer): (&Asked, &Answer),
+    asked: &Asked,
+    answer: &Answer,
     counts: &mut Counts,
 ) -> Result<Option<i64>, Violation> {
     if asked.before.losses != log.bounds.losses {

@@ -98,7 +98,8 @@ impl Store {
     fn submit<T: Send + 'static>(
         &self,
         what: String,
-        (body, done): (Vec<Bytes>, Completion<T>),
+        body: Vec<Bytes>,
+        done: Completion<T>,
         apply: impl Fn(&mut Objects) -> T + Clone + Send + 'static,
     ) {
         let (state, now) = (&mut *self.lock(), self.clock.elapsed());
@@ -165,7 +166,7 @@ pub(super) fn within<'a>(objects: &'a Objects, folder: &str) -> Vec<(&'a str, &'
 impl ObjectStore for Store {
     fn get(&self, path: &str, range: Range<u64>, done: Completion<Option<Bytes>>) {
         let (what, path) = (format!("get {path} {range:?}"), path.to_owned());
-        self.submit(what, (Vec::new(), done), move |objects| {
+        self.submit(what, Vec::new(), done, move |objects| {
             let bytes = objects.get(&path)?;
             let clamp = |at: u64| bytes.len().min(at as usize);
             Some(bytes.slice(clamp(range.start)..clamp(range.end)))
@@ -174,7 +175,7 @@ impl ObjectStore for Store {
 
     fn put(&self, path: &str, chunks: Vec<Bytes>, done: Completion<()>) {
         let (path, bytes) = (path.to_owned(), Bytes::from(chunks.concat()));
-        self.submit(format!("put {path}"), (chunks, done), move |objects| {
+        self.submit(format!("put {path}"), chunks, done, move |objects| {
             objects.insert(path.clone(), bytes.clone());
         });
     }
@@ -182,7 +183,7 @@ impl ObjectStore for Store {
     fn delete(&self, path: &str, done: Completion<()>) {
         let (path, defect) = (path.to_owned(), self.defect);
         let what = format!("delete {path}");
-        self.submit(what, (Vec::new(), done), move |objects| match defect {
+        self.submit(what, Vec::new(), done, move |objects| match defect {
             Some(Defect::ObjectsAreNotDeleted) => {}
             Some(Defect::DeletionsTakeTheNextObject) => {
                 let two = objects.range(path.clone()..).take(2);
@@ -198,7 +199,7 @@ impl ObjectStore for Store {
         let (after, limit) = after.unwrap_or(("", usize::MAX));
         let (folder, after) = (folder.to_owned(), after.to_owned());
         let what = format!("list {folder} {after}");
-        self.submit(what, (Vec::new(), done), move |objects| {
+        self.submit(what, Vec::new(), done, move |objects| {
             let paths = within(objects, &folder).into_iter();
             let names = BTreeSet::from_iter(paths.filter_map(|(path, _)| path.split('/').next()));
             let later = names.into_iter().filter(|name| *name > after.as_str());
@@ -207,6 +208,6 @@ impl ObjectStore for Store {
     }
 
     fn has_backup(&self, _: TopicId, done: Completion<bool>) {
-        self.submit("find a backup".to_owned(), (Vec::new(), done), |_| false);
+        self.submit("find a backup".to_owned(), Vec::new(), done, |_| false);
     }
 }

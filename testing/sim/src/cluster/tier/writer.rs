@@ -98,7 +98,7 @@ impl Writer {
         let polled = self.awaited.as_mut();
         let code = match polled.map(|(sent, epoch)| (sent.poll(world), *epoch)) {
             Some((Progress::Waiting, _)) => return Ok(()),
-            Some((Progress::Answered(frame), epoch)) => self.read((step, epoch), frame, logs)?,
+            Some((Progress::Answered(frame), epoch)) => self.read(step, epoch, frame, logs)?,
             Some((Progress::Lost, _)) | None => ErrorCode::REQUEST_TIMED_OUT,
         };
         self.awaited = None;
@@ -197,7 +197,8 @@ impl Writer {
 
     fn read(
         &mut self,
-        (step, epoch): (Step, LeaderEpoch),
+        step: Step,
+        epoch: LeaderEpoch,
         frame: Bytes,
         logs: &mut [Log],
     ) -> Result<ErrorCode, Violation> {
