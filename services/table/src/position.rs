@@ -26,7 +26,7 @@ struct PartitionPosition {
     undecided: Offsets,
 }
 
-/// The way from one position to a later one.
+/// The records committed between two positions, and any truncation or gap.
 pub(crate) struct Step {
     pub(crate) to: Position,
     /// For each partition, the records that have been committed in between.
@@ -41,6 +41,14 @@ pub(crate) struct Step {
 impl PartitionPosition {
     fn resume(&self) -> i64 {
         self.undecided.first().unwrap_or(self.end)
+    }
+
+    /// Moves the position back to `offset`, or to its first undecided record if that is earlier, so
+    /// that the records from there on are read again. The position never moves forward.
+    fn rewind_to(&mut self, offset: i64) {
+        self.end = offset.min(self.resume());
+        self.undecided = Offsets::default();
+        self.compacted_to = self.compacted_to.min(self.end);
     }
 
     /// Whether the leader that answered has other records below `end` than were read. A leader that
@@ -131,12 +139,9 @@ impl Position {
             (0..).zip(&mut from.0).zip(cut.positions(brokers, &ends)?)
         {
             if old.is_truncated(&cut_position) {
-                let whole_from = cut_position
-                    .bounds
-                    .log_start
-                    .max(cut_position.bounds.compacted_to);
-                (old.end, old.undecided) = (whole_from.min(old.resume()), Offsets::default());
-                old.compacted_to = old.compacted_to.min(old.end);
+                let bounds = &cut_position.bounds;
+                let first_uncompacted_offset = bounds.log_start.max(bounds.compacted_to);
+                old.rewind_to(first_uncompacted_offset);
                 truncated.insert(partition, old.end);
             }
         }
