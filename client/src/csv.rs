@@ -124,7 +124,8 @@ impl Reader {
                 self.within = Within::Quotes;
             }
             (_, b'"') if self.cell.as_ref().is_none_or(is_blank) => {
-                (self.cell, self.within) = (Some(Vec::new()), Within::Quotes);
+                self.cell = Some(Vec::new());
+                self.within = Within::Quotes;
             }
             (_, b'\r' | b'\n') if self.row.is_empty() && self.cell.is_none() => {}
             (_, b'\r' | b'\n') => {

@@ -175,7 +175,8 @@ fn end_to_end(args: &LoadArgs, client: &ClientArgs) -> Outcome {
         while seen < sent.records() && seen_at.elapsed() < client.timeout {
             std::thread::sleep(POLL_INTERVAL);
             if read.records() > seen {
-                (seen, seen_at) = (read.records(), Instant::now());
+                seen = read.records();
+                seen_at = Instant::now();
             }
         }
         all_read.store(true, Ordering::Relaxed);

@@ -117,7 +117,8 @@ impl Sum {
 
     /// Returns the digits of the sum times `sign`, lowest first, or `None` if that is negative.
     fn digits_times(&self, sign: i64) -> Option<Vec<char>> {
-        let (mut digits, mut carry) = (Vec::new(), 0);
+        let mut digits = Vec::new();
+        let mut carry = 0;
         let mut columns = self.columns.iter();
         while let Some(column) = columns.next().or_else(|| (carry > 0).then_some(&0)) {
             let total = carry + sign * column;
@@ -164,7 +165,8 @@ mod tests {
     fn sums_and_comparisons_agree_with_integers() {
         let chance = &mut StdRng::seed_from_u64(1);
         let mut term = || {
-            let (digits, scale) = (chance.random_range(0..13), chance.random_range(0..4));
+            let digits = chance.random_range(0..13);
+            let scale = chance.random_range(0..4);
             let units = chance.random_range(-(10_i128.pow(digits))..=10_i128.pow(digits));
             let number = Number::parse(&format!("{units}e-{scale}")).unwrap();
             (units * 10_i128.pow(3 - scale), number)

@@ -207,7 +207,9 @@ fn fold_history(
     fold: &Fold,
     decode: &mut Decode,
 ) -> Result<Option<Entry>, StateError> {
-    let (mut events, mut total, mut last) = (history.into_entries(), Total::default(), None);
+    let mut events = history.into_entries();
+    let mut total = Total::default();
+    let mut last = None;
     while let Some(event) = events.next(brokers)? {
         total.add(fold, &event, decode);
         last = Some(event);

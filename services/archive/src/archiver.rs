@@ -159,7 +159,8 @@ fn watch(shared: &Shared, requests: &mpsc::SyncSender<CopyRequest>) {
         };
         if known.archive_id != view.archive_id {
             shared.host.release(&[]);
-            (known, manifest_writer) = (ArchiveState::default(), None);
+            known = ArchiveState::default();
+            manifest_writer = None;
             known.archive_id.clone_from(&view.archive_id);
         }
         if view.manifest_writer != view.node_id {

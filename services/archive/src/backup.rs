@@ -163,7 +163,8 @@ pub fn create(
             );
         }
         goal.confirm_logs(cluster)?;
-        (created.manifest, created.errors) = (goal.manifest, goal.errors);
+        created.manifest = goal.manifest;
+        created.errors = goal.errors;
         if !is_overtaken {
             break;
         }

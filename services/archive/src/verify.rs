@@ -277,7 +277,8 @@ fn judge(catalog: &Catalog, object: &Object) -> Outcome<Verdict> {
     let Some(bad) = all.find(|batch| !batch.crc_is_valid()) else {
         return Ok(Verdict::Sound);
     };
-    let (path, offset) = (object.path(), bad.base_offset().0);
+    let path = object.path();
+    let offset = bad.base_offset().0;
     let flaw = format!("{path} has a damaged batch at offset {offset}");
     Ok(Verdict::Damaged(flaw))
 }

@@ -136,7 +136,8 @@ mod tests {
 
     #[test]
     fn a_session_ends_with_its_lifetime_or_its_logout() {
-        let (cookies, now) = (Cookies::new("ottla".to_owned()), Instant::now());
+        let cookies = Cookies::new("ottla".to_owned());
+        let now = Instant::now();
         let headers = log_in(&cookies, "ann", now);
         assert_eq!(cookies.credentials(&headers, now).unwrap(), "ann");
         assert_eq!(cookies.credentials(&headers, now + LIFETIME), None);
@@ -146,7 +147,8 @@ mod tests {
 
     #[test]
     fn many_logins_of_one_user_end_only_that_users_oldest_sessions() {
-        let (cookies, now) = (Cookies::new("ottla".to_owned()), Instant::now());
+        let cookies = Cookies::new("ottla".to_owned());
+        let now = Instant::now();
         let [other, first] = ["ann", "bob"].map(|user| log_in(&cookies, user, now));
         for _ in 0..=SESSIONS_MAX {
             log_in(&cookies, "bob", now + Duration::from_secs(1));

@@ -52,7 +52,9 @@ fn page(api: &Api, introduction: &str) -> String {
     let described = openapi::document(api);
     let mut page = introduction.to_owned() + &answers(api.answers_of_all);
     for route in api.routes {
-        let (method, path, help) = (route.method, route.path, route.help);
+        let method = route.method;
+        let path = route.path;
+        let help = route.help;
         let _ = write!(page, "## {method} {path}\n\n{help}\n\n");
         page += &inputs(&described["paths"][path][method.to_lowercase()]);
         if !matches!(route.answers, [(200, _)]) {

@@ -175,12 +175,14 @@ impl Route {
     }
 
     pub(crate) const fn query<T: JsonSchema>(mut self, example: &'static str) -> Route {
-        (self.query, self.example.query) = (Some(T::json_schema as Shape), example);
+        self.query = Some(T::json_schema as Shape);
+        self.example.query = example;
         self
     }
 
     pub(crate) const fn body<T: JsonSchema>(mut self, example: &'static str) -> Route {
-        (self.body, self.example.body) = (Some(T::json_schema as Shape), example);
+        self.body = Some(T::json_schema as Shape);
+        self.example.body = example;
         self
     }
 

@@ -42,7 +42,8 @@ pub(crate) async fn run(node: Arc<Node>) {
             _ => INTERVAL_MS - now_ms.rem_euclid(INTERVAL_MS),
         };
         tokio::time::sleep(Duration::from_millis(wait_ms.unsigned_abs())).await;
-        let (node, sampler) = (Arc::clone(&node), Arc::clone(&sampler));
+        let node = Arc::clone(&node);
+        let sampler = Arc::clone(&sampler);
         let _not_ready = run_blocking(&permit, move || {
             node.must_be_ready()?;
             if now_ms > 0 && node.kafka.is_some() {

@@ -114,7 +114,9 @@ impl Progress {
             _ => stamp_ms.filter(|stamp| (0..=now_ms).contains(stamp)),
         };
         self.as_of_ms = self.as_of_ms.max(had_all_at);
-        (self.end, self.source_end, self.heard_ms) = (Some(end), Some(source_end), Some(now_ms));
+        self.end = Some(end);
+        self.source_end = Some(source_end);
+        self.heard_ms = Some(now_ms);
         self.health = Health::Well;
     }
 
@@ -126,7 +128,8 @@ impl Progress {
             .is_some_and(|(_, last)| last == cause);
         let is_new = self.health != health || !is_known;
         if is_new {
-            (self.health, self.last_error) = (health, Some((now_ms, cause.to_owned())));
+            self.health = health;
+            self.last_error = Some((now_ms, cause.to_owned()));
         }
         is_new
     }

@@ -192,7 +192,8 @@ impl Follower {
                 .into_values()
                 .find(|end| *end > state.snapshot.end)
             {
-                (state.snapshot.end, state.last_error) = (end, None);
+                state.snapshot.end = end;
+                state.last_error = None;
                 state.is_damaged = false;
                 self.changed.notify_all();
             }
@@ -227,7 +228,8 @@ impl Follower {
             };
             backoff = Backoff::endless();
             let mut state = self.state.lock();
-            (state.answered, state.leader_end) = (state.sent, end);
+            state.answered = state.sent;
+            state.leader_end = end;
             state.loaded_at.get_or_insert(end);
             // An unclean leader election has truncated records that the index contains.
             state.is_retired |= end < read_before;

@@ -116,7 +116,8 @@ impl Index {
             Change::Context { name, .. } => _ = self.contexts.remove(&name),
             Change::MaxId(context, id) => {
                 let max = self.max_ids.entry(context).or_default();
-                (max.seen, max.noted) = (max.seen.max(id), id);
+                max.seen = max.seen.max(id);
+                max.noted = id;
             }
         }
     }

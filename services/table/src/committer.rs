@@ -84,7 +84,8 @@ impl Committer {
                 self.commit_metadata(metadata, None, retention)?;
                 return Err(self.lost(partition));
             }
-            let (topic, from) = (&self.topic, &step.truncated);
+            let topic = &self.topic;
+            let from = &step.truncated;
             tracing::warn!(
                 topic,
                 ?from,
@@ -136,7 +137,8 @@ impl Committer {
         let version = self.store.newest_version()?;
         let known = self.head.as_ref().filter(|it| Some(it.version) == version);
         if !known.map_or(Ok(false), |head| self.store.has(head))? {
-            (self.head, self.table) = (None, None);
+            self.head = None;
+            self.table = None;
             self.head = version.map(|it| self.store.read_head(it)).transpose()?;
         }
         let Some(head) = &self.head else {
@@ -243,7 +245,8 @@ impl Committer {
         // The files stay after a failure or a refusal: a repeated request is refused even if the
         // first one has committed.
         if self.store.commit(&head)? {
-            (self.head, self.table) = (Some(head), table);
+            self.head = Some(head);
+            self.table = table;
         }
         // After a long pause, the version may have been free only because it was deleted as old.
         self.refresh()

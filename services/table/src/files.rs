@@ -107,7 +107,9 @@ impl Files {
         all: &mut Vec<Offsets>,
     ) -> Outcome {
         for data in self.data.values_mut() {
-            let (records, mut last, mut is_valid) = (&mut data.records, (0, -1), true);
+            let records = &mut data.records;
+            let mut last = (0, -1);
+            let mut is_valid = true;
             each_record(store, self.part, &data.entry, |partition, offset| {
                 is_valid &= last < (partition, offset) && (partition as usize) < partitions;
                 last = (partition, offset);
@@ -155,7 +157,8 @@ impl Files {
     /// Deletes the rows of these records from a state table.
     pub(crate) fn delete_records(&mut self, records: &[Offsets]) {
         for (location, data) in &mut self.data {
-            let (mut first, mut positions) = (0, Offsets::default());
+            let mut first = 0;
+            let mut positions = Offsets::default();
             for (partition, offsets) in &data.records {
                 for offset in (offsets & &records[*partition as usize]).iter_from(0) {
                     positions.insert((first + offsets.rank(offset)) as i64);
@@ -169,7 +172,8 @@ impl Files {
     /// Deletes the rows of a log table from an offset on, in some partitions.
     pub(crate) fn truncate(&mut self, store: &TableStore, from: &BTreeMap<i32, i64>) -> Outcome {
         for (location, data) in &mut self.data {
-            let (mut position, mut positions) = (0, Offsets::default());
+            let mut position = 0;
+            let mut positions = Offsets::default();
             each_record(store, self.part, &data.entry, |partition, offset| {
                 if from.get(&partition).is_some_and(|from| offset >= *from) {
                     positions.insert(position);
@@ -209,7 +213,8 @@ impl Files {
             return Ok(false);
         }
         let read = |location: &String| {
-            let (store, path) = (&draft.store, relative(location));
+            let store = &draft.store;
+            let path = relative(location);
             let file = store.read(self.part, path)?;
             store.check_data(self.part, path, &file).map(|()| file)
         };
@@ -245,7 +250,8 @@ impl Files {
         }
         let mut pending = pending.into_iter().filter(exists).peekable();
         while pending.peek().is_some() {
-            let (mut positions, mut count) = (Vec::new(), 0);
+            let mut positions = Vec::new();
+            let mut count = 0;
             while let Some(next) = pending.next_if(|_| count < DELETES_PER_FILE) {
                 count += next.1.len();
                 positions.push(next);
@@ -327,7 +333,8 @@ fn each_record(
     visit: impl FnMut(i32, i64),
 ) -> Outcome {
     let path = relative(&entry.location);
-    let (reader, owned_path) = (store.clone(), path.to_owned());
+    let reader = store.clone();
+    let owned_path = path.to_owned();
     let read = move |range| {
         let bytes = reader.read_range(part, &owned_path, range);
         bytes.map_err(|error| rows::Error(error.summary()))

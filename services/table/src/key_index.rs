@@ -43,7 +43,8 @@ impl KeyIndex {
     pub(crate) fn get(&self, hashes: &[u128]) -> io::Result<Vec<Option<RecordPosition>>> {
         let mut found = vec![None; hashes.len()];
         for run in self.runs.iter().rev() {
-            let (mut number, mut block) = (0, Vec::new());
+            let mut number = 0;
+            let mut block = Vec::new();
             let unknown = hashes.iter().zip(&mut found);
             for (hash, found) in unknown.filter(|(_, found)| found.is_none()) {
                 if run.firsts.get(number).is_some_and(|next| next <= hash) {
@@ -77,7 +78,8 @@ impl KeyIndex {
 impl Run {
     fn write(folder: &Path, items: impl Iterator<Item = io::Result<Item>>) -> io::Result<Run> {
         let mut out = BufWriter::with_capacity(64 << 10, tempfile::tempfile_in(folder)?);
-        let (mut len, mut firsts) = (0, Vec::new());
+        let mut len = 0;
+        let mut firsts = Vec::new();
         for item in items {
             let (hash, record) = item?;
             if len % BLOCK_ITEMS as u64 == 0 {
@@ -128,7 +130,8 @@ fn merge(
     older: impl Iterator<Item = io::Result<Item>>,
     newer: impl Iterator<Item = io::Result<Item>>,
 ) -> impl Iterator<Item = io::Result<Item>> {
-    let (mut older, mut newer) = (older.peekable(), newer.peekable());
+    let mut older = older.peekable();
+    let mut newer = newer.peekable();
     std::iter::from_fn(move || match (older.peek(), newer.peek()) {
         (Some(Ok(old)), Some(Ok(new))) if old.0 == new.0 => {
             older.next();

@@ -107,7 +107,8 @@ impl Position {
         let cut_positions = cut.positions(brokers, &floors)?;
         let lost = step.truncated.iter().find(|(partition, from)| {
             let at = **partition as usize;
-            let (floor, CutPosition { bounds, epoch, .. }) = (floors[at], &cut_positions[at]);
+            let floor = floors[at];
+            let CutPosition { bounds, epoch, .. } = &cut_positions[at];
             // The log has every record from `from` on, so it knows their epochs.
             **from < floor && (bounds.log_end < floor || *epoch > self.0[at].epoch)
         });
@@ -155,7 +156,8 @@ impl Position {
             missing: Vec::new(),
         };
         for (at, committed) in committed.into_iter().enumerate() {
-            let (old, basis) = (&from.0[at], &bases[at]);
+            let old = &from.0[at];
+            let basis = &bases[at];
             let newly_undecided = (&committed.undecided - &old.undecided).first();
             if newly_undecided.unwrap_or(basis.end) < old.end {
                 return Err(leader_is_behind(cut));

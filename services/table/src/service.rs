@@ -173,7 +173,8 @@ impl Shared {
             if let Some(job) = jobs.entry(id).or_insert_with(new)
                 && job.topic != topic
             {
-                (job.topic, job.due) = (topic, now);
+                job.topic = topic;
+                job.due = now;
             }
         }
         let due = |job: &Option<Job>| job.as_ref().map(|job| job.due).filter(|due| *due <= now);
@@ -267,7 +268,8 @@ impl Job {
         let pause = POLL_INTERVAL * (2 << self.failures.min(10));
         self.due = Instant::now() + pause.min(RETRY_INTERVAL_MAX);
         self.failures = self.failures.saturating_add(1);
-        let (id, why) = (error.reason.id(), error.summary());
+        let id = error.reason.id();
+        let why = error.summary();
         if self.failures < FAILURES_TO_REPORT {
             return tracing::debug!(topic, id, why, "a table failed");
         }

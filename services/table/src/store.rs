@@ -211,7 +211,8 @@ impl TableStore {
 
     /// Fails if the table's files name another location, where engines would look for new files.
     pub(crate) fn check_location(&self, head: &Head) -> Outcome {
-        let (named, actual) = (&head.metadata.location, self.location(Part::Rows));
+        let named = &head.metadata.location;
+        let actual = self.location(Part::Rows);
         if *named == actual {
             return Ok(());
         }

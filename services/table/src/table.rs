@@ -65,7 +65,8 @@ impl Table {
         values: Vec<Offsets>,
     ) -> Outcome {
         self.values.resize_with(values.len(), Offsets::default);
-        let (mut removed, mut added) = (Vec::new(), Vec::new());
+        let mut removed = Vec::new();
+        let mut added = Vec::new();
         for ((partition, before), after) in (0..).zip(&self.values).zip(&values) {
             // After a truncation, an offset may belong to another record than its row has.
             // Compaction that has passed the table hides a truncation.
@@ -83,7 +84,8 @@ impl Table {
             files.delete_records(&removed);
             files.remove_wasteful(&mut added, draft.store.file_bytes());
         }
-        (self.values, self.properties.position) = (values, step.to);
+        self.values = values;
+        self.properties.position = step.to;
         self.write_rows(draft, source, cut, &added)
     }
 

@@ -83,7 +83,8 @@ pub fn verify(
     let cut_positions = cut.positions(brokers, &cut.offsets().0)?;
     let starts: Cut = snapshot.get(summary::START).parse().unwrap_or_default();
     let removed = (0..count).map(|at| {
-        let (basis, compacted_to) = (&cut.bases()[at], cut_positions[at].bounds.compacted_to);
+        let basis = &cut.bases()[at];
+        let compacted_to = cut_positions[at].bounds.compacted_to;
         let first = starts.0.get(at).copied().filter(|_| !is_log).unwrap_or(0);
         let is_compacted = is_log || basis.is_partial;
         first..basis.start.max(if is_compacted { compacted_to } else { 0 })
@@ -112,8 +113,10 @@ impl Comparison<'_> {
         let path = relative(&data.entry.location);
         let file = store.read(part, path)?;
         let size_bytes = file.len() as u64;
-        let (checked, differences) = (store.check_data(part, path, &file), self.report.differences);
-        let (mut position, mut hashes) = (0, Vec::new());
+        let checked = store.check_data(part, path, &file);
+        let differences = self.report.differences;
+        let mut position = 0;
+        let mut hashes = Vec::new();
         let visit = |partition, offset, hash| {
             if !data.deleted.contains(position) && self.admit(partition, offset) {
                 hashes.push((partition, offset, hash));
@@ -134,7 +137,8 @@ impl Comparison<'_> {
         let mut pages = Pages::of(&self.cut, &records);
         while let Some(page) = pages.next(self.brokers)? {
             page.each(|record| {
-                let (partition, offset) = (page.partition, record.offset.0);
+                let partition = page.partition;
+                let offset = record.offset.0;
                 let row = hashes
                     .next()
                     .filter(|it| (it.0, it.1) == (partition, offset));

@@ -62,7 +62,9 @@ impl<'a> Cutter<'a> {
             let why = "a broker does not know all partitions of the topic yet";
             backoff.wait_or_fail(self.brokers, why)?;
             let (leaders, layout) = find(self.brokers, &self.layout.name)?;
-            (self.leaders, self.layout, self.partition_count) = (Arc::new(leaders), layout, 0);
+            self.leaders = Arc::new(leaders);
+            self.layout = layout;
+            self.partition_count = 0;
         }
     }
 
@@ -139,7 +141,8 @@ impl<'a> Cutter<'a> {
         if plain.by_timestamps
             && let Some(found_ms) = foreign::unambiguous(self.brokers, &self.layout, time_ms)?
         {
-            (time_ms, has_markers) = (found_ms, true);
+            time_ms = found_ms;
+            has_markers = true;
         }
         if !has_markers {
             return Ok(plain);

@@ -29,7 +29,8 @@ fn object(batches: &[u8]) -> (Name, Vec<Bytes>) {
 fn head(bytes: &[u8]) {
     let (mut name, _) = object(&[]);
     if let Kind::Records(seal) = &mut name.kind {
-        (seal.head_bytes, seal.size_bytes) = (bytes.len() as u64, bytes.len() as u64);
+        seal.head_bytes = bytes.len() as u64;
+        seal.size_bytes = bytes.len() as u64;
         seal.checksum = twox_hash::XxHash3_64::oneshot(bytes);
     }
     if let Ok(pieces) = decode_head(OF, &name, bytes) {

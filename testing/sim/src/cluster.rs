@@ -351,7 +351,8 @@ impl World {
             // Every change must increase the partition epoch, because committed metadata is never
             // lost.
             for (old, new) in before.iter().flatten().zip(&now) {
-                let (from, to) = (old.partition_epoch.0, new.partition_epoch.0);
+                let from = old.partition_epoch.0;
+                let to = new.partition_epoch.0;
                 if old != new && to <= from {
                     return Err(Violation::WentBack {
                         at: topic.name.to_string(),
@@ -577,7 +578,8 @@ impl World {
 
     /// Fetches from all leaders that this broker follows.
     fn follow(&mut self, at: usize) -> Result<(), Violation> {
-        let (id, defect) = (self.machines[at].id, self.defect);
+        let id = self.machines[at].id;
+        let defect = self.defect;
         let leaders: Vec<_> = (0..self.machines.len())
             .filter(|other| *other != at)
             .collect();
@@ -611,7 +613,8 @@ impl World {
 
     /// Sends this broker's inter-broker requests.
     fn send_to_other_brokers(&mut self, at: usize) -> Result<(), Violation> {
-        let (id, defect) = (self.machines[at].id, self.defect);
+        let id = self.machines[at].id;
+        let defect = self.defect;
         let Some(mut txn_sender) = self.machines[at]
             .up_mut()
             .map(|up| std::mem::take(&mut up.txn_sender))
@@ -626,7 +629,8 @@ impl World {
                 // Only the balancer sends requests to its own broker.
                 let is_used = |kind: &&Channel| machine.id != id || **kind == Channel::Balancer;
                 for kind in channels.iter().filter(is_used).copied() {
-                    let (line, (slow, until)) = ((machine.id, kind), self.markers_wait);
+                    let line = (machine.id, kind);
+                    let (slow, until) = self.markers_wait;
                     if line == (slow, Channel::Markers) && self.clock.elapsed() < until {
                         continue;
                     }
@@ -722,7 +726,8 @@ fn create(topics: &[String]) -> CreateTopics {
 fn config(node: i32, brokers: i32, journal_bytes: &str, more: &[(&str, &str)]) -> Config {
     let voters = (1..=brokers).map(|n| format!("{n}@broker-{n}:9093"));
     let voters = voters.collect::<Vec<_>>().join(",");
-    let (node, reject_bytes) = (node.to_string(), REJECT_BYTES.to_string());
+    let node = node.to_string();
+    let reject_bytes = REJECT_BYTES.to_string();
     let pairs = [
         ("node.id", &*node),
         ("process.roles", "broker,controller"),

@@ -74,7 +74,8 @@ impl Consumer {
     }
 
     fn forget_session(&mut self) {
-        (self.session_id, self.session_epoch) = (0, FULL_EPOCH);
+        self.session_id = 0;
+        self.session_epoch = FULL_EPOCH;
         self.in_session.clear();
     }
 
@@ -158,7 +159,8 @@ impl Consumer {
         } else if response.session_id == self.session_id {
             self.session_epoch += 1;
         } else {
-            (self.session_id, self.session_epoch) = (response.session_id, 1);
+            self.session_id = response.session_id;
+            self.session_epoch = 1;
         }
         for topic in &response.responses {
             for partition in &topic.partitions {
@@ -189,7 +191,8 @@ impl Consumer {
                 return Err(Violation::Answer { what });
             }
         }
-        let (high_watermark, start) = (partition.high_watermark, partition.log_start_offset);
+        let high_watermark = partition.high_watermark;
+        let start = partition.log_start_offset;
         model.marks(topic, index, None, high_watermark, start)?;
         let mut data: &[u8] = partition.records.as_deref().unwrap_or_default();
         while !data.is_empty() {

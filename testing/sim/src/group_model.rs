@@ -131,7 +131,8 @@ impl GroupModel {
         let known = self.offsets.entry(key.clone()).or_default();
         let at = format!("the offset of {}-{}", key.0, key.1);
         if offset < at_least {
-            let (from, to) = (at_least, offset);
+            let from = at_least;
+            let to = offset;
             let what = "a committed offset";
             return Err(Violation::WentBack { at, what, from, to });
         }
@@ -316,7 +317,8 @@ impl GroupModel {
                 continue;
             }
             if newest.epoch == epoch || newest.answer <= heard.answers {
-                let (other, later) = (&newest.member, newest.epoch);
+                let other = &newest.member;
+                let later = newest.epoch;
                 let what = format!(
                     "{member} was given {partition} in epoch {epoch}, {other} had it in {later}"
                 );

@@ -266,7 +266,8 @@ impl Known {
         }
         // A producer's values increase, so they must be in increasing order within a partition.
         let producer = value >> 32;
-        let (first, last) = (producer << 32, (producer << 32) | 0xffff_ffff);
+        let first = producer << 32;
+        let last = (producer << 32) | 0xffff_ffff;
         let before = self.by_value.range(first..value).next_back();
         let after = self.by_value.range(value..=last).next();
         if let Some((other, _)) = before.filter(|(_, o)| **o > offset) {

@@ -216,7 +216,8 @@ impl Transactor {
         // A producer that does not know whether its record was written either resends it or aborts.
         let is_lost = std::mem::take(&mut self.is_interrupted);
         if is_lost && matches!(self.step, Step::Write(_)) && rng.random_bool(0.5) {
-            (self.step, self.commits) = (Step::End, false);
+            self.step = Step::End;
+            self.commits = false;
             self.starts_over = !self.keeps_epoch_after_abort();
         }
         let frame = self.request();
@@ -440,7 +441,9 @@ impl Transactor {
         self.step = match self.step {
             Step::Find => Step::Init,
             Step::Init => {
-                (self.producer, self.sequences, self.number) = (producer, [0; 2], 0);
+                self.producer = producer;
+                self.sequences = [0; 2];
+                self.number = 0;
                 begins
             }
             Step::Add => Step::AddOffsets,
@@ -463,7 +466,8 @@ impl Transactor {
                 ledger.told.insert(self.number, told);
                 self.number = 0;
                 if producer.is_some() {
-                    (self.producer, self.sequences) = (producer, [0; 2]);
+                    self.producer = producer;
+                    self.sequences = [0; 2];
                 }
                 match self.retired | std::mem::take(&mut self.starts_over) {
                     true => Step::Init,
@@ -483,7 +487,8 @@ impl Transactor {
             };
             ledger.told.insert(self.number, told);
         }
-        (self.number, self.starts_over) = (0, false);
+        self.number = 0;
+        self.starts_over = false;
         self.step = Step::Init;
     }
 }

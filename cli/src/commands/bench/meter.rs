@@ -132,7 +132,8 @@ impl Meter {
                 let now = self.elapsed();
                 if now >= next && output == OutputFormat::Table {
                     log_notice(&self.progress(now, now - shown));
-                    (shown, next) = (now, Duration::from_secs(now.as_secs()) + PROGRESS_INTERVAL);
+                    shown = now;
+                    next = Duration::from_secs(now.as_secs()) + PROGRESS_INTERVAL;
                 }
             }
             joined(work)

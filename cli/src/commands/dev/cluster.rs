@@ -154,7 +154,8 @@ impl Plan<'_> {
     /// Detects that a broker has exited, and restarts it after `RESTART_AFTER`.
     fn restart_if_exited(&self, member: &mut Member) {
         #[allow(clippy::disallowed_methods)] // process supervision, not broker logic
-        let (now, number) = (Instant::now(), member.number);
+        let now = Instant::now();
+        let number = member.number;
         let Some(died_at) = member.died_at else {
             if let Ok(Some(status)) = member.child.try_wait() {
                 let how = match status.signal() {

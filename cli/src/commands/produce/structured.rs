@@ -195,7 +195,8 @@ impl<'a> Structured<'a> {
         let begin = || csv::Reader::new(given.unwrap_or_else(|| csv::separator_of(&line)));
         let reader = self.reader.get_or_insert_with(begin);
         if !reader.is_in_quotes() {
-            (self.row_line, self.row_bytes) = (number, 0);
+            self.row_line = number;
+            self.row_bytes = 0;
         }
         self.row_bytes += line.len();
         if self.row_bytes > LINE_SIZE_BYTES_MAX {

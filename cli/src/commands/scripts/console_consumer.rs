@@ -115,7 +115,8 @@ pub(super) fn run(args: &ConsumerArgs) -> Outcome {
                 )) {
                     return Err(not_written("the pipe is closed, or the disk is full"));
                 }
-                (last_at, count) = (Instant::now(), count + records.len());
+                last_at = Instant::now();
+                count += records.len();
             } else if !matches!(step, Step::Asking) && last_at.elapsed() >= idle_timeout {
                 stopped.store(true, Ordering::Relaxed);
             }

@@ -87,10 +87,8 @@ impl Decoders {
     pub(super) fn sides(&mut self, topic: &str, change: &Change) -> [Decoded; 2] {
         let [before, after] = row::of_change(change);
         let [old, new] = &mut self.0;
-        let ([before, _], [_, after]) = (
-            old.sides(topic, [before, None]),
-            new.sides(topic, [None, after]),
-        );
+        let [before, _] = old.sides(topic, [before, None]);
+        let [_, after] = new.sides(topic, [None, after]);
         [before, after]
     }
 }

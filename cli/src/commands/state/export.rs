@@ -100,7 +100,8 @@ impl Export<'_> {
     ) -> Outcome {
         let mut pass = |columns, take: &mut dyn FnMut(&Row<'_>) -> Outcome| {
             let mut rows = Rows::new(columns, self.options, schemas);
-            let (mut counts, mut count) = (Counts::default(), 0);
+            let mut counts = Counts::default();
+            let mut count = 0;
             let mut take = |row: &Row<'_>| {
                 counts.rows += u64::from(!row.is_errors);
                 counts.errors += u64::from(row.is_errors);

@@ -215,7 +215,9 @@ fn print_plan(changes: &[TopicChanges], positions: &Positions, client: &ClientAr
     }
     for (group, moves) in &positions.groups {
         for ((topic, partition), it) in moves {
-            let (from, to, repeated) = (it.from, it.to, it.repeated);
+            let from = it.from;
+            let to = it.to;
+            let repeated = it.repeated;
             table.row(cells![topic, none, group, partition, from, to, repeated]);
         }
     }

@@ -168,7 +168,8 @@ fn wait_for_records(cluster: &mut Cluster, replica: &Replica<'_>, offset: i64) -
             return Ok(!range.is_empty());
         }
         if !backoff.wait() {
-            let ((topic, partition), broker) = (replica.at, replica.broker);
+            let (topic, partition) = replica.at;
+            let broker = replica.broker;
             let doing = format!("reading {topic}-{partition} on broker {broker}");
             let why = format!("the remote tier has not delivered offset {offset}");
             return Err(Fault::broker(

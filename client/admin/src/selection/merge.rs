@@ -124,7 +124,8 @@ impl Node {
 
 /// Removes the white space outside the strings of valid JSON.
 fn compact(json: &str) -> String {
-    let (mut is_in_string, mut is_escaped) = (false, false);
+    let mut is_in_string = false;
+    let mut is_escaped = false;
     let mut text = json.to_owned();
     text.retain(|letter| {
         is_in_string ^= letter == '"' && !is_escaped;
@@ -184,7 +185,8 @@ mod tests {
     #[test]
     fn patches_give_the_same_document_as_a_plain_merge() {
         let chance = &mut StdRng::seed_from_u64(1);
-        let (mut document, mut expected) = (Document::default(), Value::Null);
+        let mut document = Document::default();
+        let mut expected = Value::Null;
         for _ in 0..3_000 {
             let patch = any_json(chance, 0);
             plain_merge(&mut expected, &patch);

@@ -17,7 +17,8 @@ pub(super) fn decoded(
     decode: &mut Decode,
 ) -> Result<Decoded, String> {
     let id_of = |part| schema_id(entry, part).filter(|_| parts.contains(&part));
-    let (key_id, value_id) = (id_of(Part::Key), id_of(Part::Value));
+    let key_id = id_of(Part::Key);
+    let value_id = id_of(Part::Value);
     if key_id.is_none() && value_id.is_none() {
         return Ok(Decoded::default());
     }

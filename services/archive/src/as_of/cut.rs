@@ -160,7 +160,8 @@ impl<'a> CutFinder<'a> {
         };
         let last = last.unwrap_or_default();
         let is_broken = |partition: &i32| {
-            let (old, new) = (last.offsets(*partition), next.offsets(*partition));
+            let old = last.offsets(*partition);
+            let new = next.offsets(*partition);
             old.generation != new.generation && old.leader_epoch != new.leader_epoch
         };
         let flaw = |partition| Flaw {
@@ -369,7 +370,8 @@ fn flaws_of(
                 || time_ms.is_some_and(|time_ms| Some(time_ms) < bound.time_ms);
             if is_early {
                 let (all, until_ms) = compacted.get_or_insert_with(|| (offsets.clone(), None));
-                (all.end, *until_ms) = (offsets.end, bound.time_ms.max(*until_ms));
+                all.end = offsets.end;
+                *until_ms = bound.time_ms.max(*until_ms);
             }
         }
     }

@@ -31,7 +31,8 @@ impl Goal {
     ) -> Outcome {
         let last = catalog.last_intact(self.manifest.time_ms)?;
         let had_diverged = last.diverged.clone();
-        let (last, now) = (last.partition_offsets(), self.manifest.partition_offsets());
+        let last = last.partition_offsets();
+        let now = self.manifest.partition_offsets();
         let before = |task: &Task| last.get(&task.of()).copied().unwrap_or_default();
         let has_new_epoch = |task: &Task| before(task).leader_epoch != now[&task.of()].leader_epoch;
         let starts_earlier = |task: &Task| now[&task.of()].start < before(task).start;
@@ -56,7 +57,8 @@ impl Goal {
             if !self.tasks.iter().any(|one| one.topic_id == task.topic_id) {
                 continue;
             }
-            let (before, now) = (before(task), now[&task.of()]);
+            let before = before(task);
+            let now = now[&task.of()];
             let newest = compared.generation;
             let mut generation =
                 match self.generation(cluster, catalog, task, compared, before, now) {
@@ -130,7 +132,8 @@ impl Goal {
         let epochs = leader_epochs(&cluster.metadata(None, false)?.topics);
         let marks = self.manifest.partition_offsets();
         for task in self.tasks.clone() {
-            let (of, topic_id) = (task.of(), task.topic_id);
+            let of = task.of();
+            let topic_id = task.topic_id;
             let now = epochs.get(&of).copied();
             if marks[&of].leader_epoch == now
                 || !self.tasks.iter().any(|one| one.topic_id == topic_id)

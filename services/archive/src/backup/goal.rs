@@ -202,7 +202,8 @@ impl Goal {
         for (of, &generation) in &self.renewed {
             let marks = last.entry(*of).or_default();
             if marks.generation < generation {
-                (marks.generation, marks.end) = (generation, 0);
+                marks.generation = generation;
+                marks.end = 0;
             }
         }
         let before = |task: &Task| last.get(&task.of()).copied().unwrap_or_default();

@@ -99,7 +99,8 @@ impl<'a> PartitionCopier<'a> {
     }
 
     pub(super) fn switch_to_leader(&mut self) {
-        (self.replica, self.check) = (None, Check::Due);
+        self.replica = None;
+        self.check = Check::Due;
     }
 
     /// Handles a permanent error of the leader. A lost object of a tier is lost to the log too, and
@@ -217,7 +218,8 @@ impl<'a> PartitionCopier<'a> {
         };
         self.seal();
         if ended.offsets.end >= self.plan.tail.end {
-            (self.plan.tail.end, self.plan.tail.boundary) = (ended.offsets.end, ended.boundary);
+            self.plan.tail.end = ended.offsets.end;
+            self.plan.tail.boundary = ended.boundary;
         }
         match self.plan.gaps.front_mut() {
             Some(next)
@@ -240,7 +242,8 @@ impl<'a> PartitionCopier<'a> {
         }
         self.draft.take();
         self.plan.tail.generation = self.plan.tail.generation.saturating_add(1);
-        (self.plan.tail.end, self.copied.end) = (0, 0);
+        self.plan.tail.end = 0;
+        self.copied.end = 0;
         self.plan.gaps = [Gap::new(0..self.task.end, Boundary::default())].into();
         Ok(())
     }

@@ -76,7 +76,8 @@ impl Tail {
                 return Ok(None);
             };
             pieces.iter().for_each(|piece| self.boundary.pass(piece));
-            (self.end, self.boundary.batch) = (object.offsets.end, last);
+            self.end = object.offsets.end;
+            self.boundary.batch = last;
         }
         Ok(Some(self))
     }
@@ -125,7 +126,8 @@ impl Plan {
                 0
             };
             let parts = arrange(task.of(), &names, generation, 0..promised);
-            let (mut damaged, mut gone) = (Vec::new(), Vec::new());
+            let mut damaged = Vec::new();
+            let mut gone = Vec::new();
             let mut plan = Plan::of(&parts, promised, task.end, |object| {
                 let mut boundary = Boundary::default();
                 match unless_damaged(catalog.head(object))? {
@@ -149,7 +151,8 @@ impl Plan {
             }
             if damaged.is_empty() {
                 names.retain(|name| matches!(name.kind, Kind::Damaged(_)));
-                (plan.tail.generation, plan.notes) = (generation, names);
+                plan.tail.generation = generation;
+                plan.notes = names;
                 return Ok(plan);
             }
             for object in damaged {

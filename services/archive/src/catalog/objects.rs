@@ -83,7 +83,9 @@ impl Catalog {
         if depth == 0 {
             return Err(missing(&object.path()));
         }
-        let (of, generation, wanted) = (object.of(), object.name.generation, &object.offsets);
+        let of = object.of();
+        let generation = object.name.generation;
+        let wanted = &object.offsets;
         let mut names = self.names(of, Some((generation, wanted.start)))?;
         names.retain(|name| *name != object.name && name.offsets.start < wanted.end);
         let mut pieces = Vec::new();

@@ -66,7 +66,8 @@ impl Job<'_> {
     }
 
     fn attempt(&self, cluster: &mut Cluster, reached: &mut Reached) -> Outcome {
-        let (Log { offsets, parts, .. }, (topic, partition)) = (self.log, &self.at);
+        let Log { offsets, parts, .. } = self.log;
+        let (topic, partition) = &self.at;
         let leaders = cluster.leaders(&[topic.clone()].into())?;
         for end in cluster
             .mirror_ends(&leaders, &[self.at.clone()].into())

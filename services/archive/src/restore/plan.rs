@@ -150,7 +150,8 @@ impl Plan {
     /// Disables retention where necessary. Restored records keep their timestamps, so the next
     /// retention check would delete the old ones.
     fn lift_retention(&mut self, topic: &mut TopicPlan, now_ms: i64) {
-        let (name, SourceTopic { settings, logs, .. }) = (&topic.name, &topic.source);
+        let name = &topic.name;
+        let SourceTopic { settings, logs, .. } = &topic.source;
         let too_old = settings.limit("retention.ms").filter(|limit_ms| {
             let safe_ms = now_ms - limit_ms + DAY_MS.min(limit_ms / 2);
             logs.iter()
@@ -270,7 +271,8 @@ impl Plan {
                 self.without_topics()
             ));
         }
-        (self.settings.quotas, self.settings.acls) = (then.quotas, then.acls);
+        self.settings.quotas = then.quotas;
+        self.settings.acls = then.acls;
     }
 
     pub(super) fn without_topics(&self) -> String {

@@ -134,7 +134,8 @@ impl WorkerState {
         let fetch = StdRng::from_os_rng().random();
         let until = began + self.lock_duration();
         for record in fetched {
-            let (partition, offset) = (record.partition, record.offset);
+            let partition = record.partition;
+            let offset = record.offset;
             self.locks
                 .insert((partition, offset), Lock { fetch, until });
             self.unsent.push_back(Delivery {

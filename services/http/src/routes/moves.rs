@@ -187,7 +187,8 @@ fn predict_refusal(placement: &Placement, (topic, index, replicas): &Target) -> 
     let replicas = replicas.as_ref()?;
     let is_registered = |id: &BrokerId| placement.brokers.iter().any(|broker| broker.id == *id);
     let at = placement.position(topic, *index)?;
-    let (current, state) = (&placement.partitions[at], &placement.states[at]);
+    let current = &placement.partitions[at];
+    let state = &placement.states[at];
     let is_new = |id: &&BrokerId| !current.replicas.contains(id) && !state.removing.contains(id);
     let mut new = replicas.iter().filter(is_new);
     let why = if replicas.is_empty() {

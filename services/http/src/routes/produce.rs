@@ -52,7 +52,8 @@ impl ProduceOptions {
         if self.key_schema.is_none() && self.value_schema.is_none() {
             return Ok(parsed);
         }
-        let (user, topic) = (node.clone(), topic.to_owned());
+        let user = node.clone();
+        let topic = topic.to_owned();
         let parts = [
             (Part::Key, self.key_schema, self.key_message),
             (Part::Value, self.value_schema, self.value_message),

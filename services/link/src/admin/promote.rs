@@ -122,7 +122,8 @@ fn reach_ends(here: &mut Cluster, name: &str, round: i64) -> Outcome {
             return Ok(());
         };
         if short != before {
-            (before, moved_at) = (short, Instant::now());
+            before = short;
+            moved_at = Instant::now();
         } else if moved_at.elapsed() >= here.timeout() {
             let cause = status
                 .last_error()

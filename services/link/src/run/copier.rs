@@ -266,7 +266,8 @@ impl<'a> Copier<'a> {
             progress.advance(end, high_watermark, stamp_ms, now_ms());
             progress.round = self.round;
             if end >= high_watermark {
-                (progress.copied_ms, progress.is_watched) = (Some(self.asked_ms), true);
+                progress.copied_ms = Some(self.asked_ms);
+                progress.is_watched = true;
             }
         });
     }

@@ -68,7 +68,8 @@ pub(super) fn run(run: &Run) {
                 round.last_error = Some(sentence(&error));
             }
             (Ok((_, layout)), _) if let Some(cause) = layout.wrong_cluster(link) => {
-                (round.is_source_gone, round.last_error) = (true, Some(cause));
+                round.is_source_gone = true;
+                round.last_error = Some(cause);
             }
             (_, Err(error)) => round.last_error = Some(sentence(&error)),
             (Ok((source, layout)), Ok(here)) => {
@@ -85,8 +86,10 @@ pub(super) fn run(run: &Run) {
                 };
                 let outcome = metadata_sync.round(&layout, &mut put);
                 metadata_sync.record_failure(outcome);
-                (notes, round.last_error) = (metadata_sync.notes, metadata_sync.last_error);
-                (kept_source, kept_here) = (Some(metadata_sync.source), Some(metadata_sync.here));
+                notes = metadata_sync.notes;
+                round.last_error = metadata_sync.last_error;
+                kept_source = Some(metadata_sync.source);
+                kept_here = Some(metadata_sync.here);
                 // Pause for as long as the round took, so that thousands of groups are not queried
                 // continuously.
                 pause = began.elapsed().clamp(PAUSE_MIN, PAUSE_MAX);

@@ -121,7 +121,8 @@ fn rebase<const FROM: u32, const TO: u32>(
         let mut carry = u32::from(digit);
         for place in &mut result {
             carry += u32::from(*place) * FROM;
-            (*place, carry) = ((carry % TO) as u8, carry / TO);
+            *place = (carry % TO) as u8;
+            carry /= TO;
         }
         while carry > 0 {
             result.push((carry % TO) as u8);

@@ -195,7 +195,8 @@ impl<'a> Parser<'a> {
                 .iter()
                 .map(|alias| Name::new(alias, &name.space)),
         );
-        (declared.name, declared.doc) = (name, optional_text(tree, "doc"));
+        declared.name = name;
+        declared.doc = optional_text(tree, "doc");
         Ok(id)
     }
 

@@ -121,7 +121,8 @@ impl Avro {
         record: &Record,
         expansion: &mut Expansion<Id>,
     ) -> Option<Planned> {
-        let (mut members, mut reads) = (Vec::new(), Vec::new());
+        let mut members = Vec::new();
+        let mut reads = Vec::new();
         for field in record.fields.iter().filter(|field| !self.is_null(field.of)) {
             let (shape, read) = self.plan_type(field.of, expansion);
             members.push(Member {
@@ -243,7 +244,8 @@ impl<'a> Decoder<'a> {
         width: usize,
         item: impl Fn(&mut Self, &mut Values, usize, usize) -> Result<(), PathError>,
     ) -> Result<Cell, PathError> {
-        let (mut items, mut index) = (Cell::NO_ITEMS, 0);
+        let mut items = Cell::NO_ITEMS;
+        let mut index = 0;
         while let count @ 1.. = self.block()? {
             for _ in 0..count {
                 values.check_size()?;

@@ -115,7 +115,8 @@ fn members<M: SerializeMap>(
         for field in of.descriptor().fields() {
             let is_scalar = !field.is_list() && !field.is_map();
             if is_scalar && !field.supports_presence() && !of.has_field(&field) {
-                let (value, kind) = (field.default_value(), field.kind());
+                let value = field.default_value();
+                let kind = field.kind();
                 object.serialize_entry(field.name(), &ValueAt(&value, &kind, level))?;
             }
         }

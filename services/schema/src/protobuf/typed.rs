@@ -127,7 +127,8 @@ fn plan_fields(
     message: &MessageDescriptor,
     expansion: &mut Expansion<MessageDescriptor>,
 ) -> (Vec<Member>, Message) {
-    let (mut members, mut fields) = (Vec::new(), Vec::new());
+    let mut members = Vec::new();
+    let mut fields = Vec::new();
     for field in message.fields().filter(|field| !field.is_group()) {
         expansion.count();
         let (shape, read, count) = plan_field(&field, expansion);

@@ -40,7 +40,8 @@ pub(crate) fn object<'a>(
     name: Option<&str>,
     planned: impl Iterator<Item = (&'a str, Planned)>,
 ) -> Option<Planned> {
-    let (mut members, mut reads) = (Vec::new(), HashMap::new());
+    let mut members = Vec::new();
+    let mut reads = HashMap::new();
     for (name, (shape, read)) in planned {
         if !reads.contains_key(name) {
             reads.insert(name.to_owned(), (members.len(), read));

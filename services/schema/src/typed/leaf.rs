@@ -292,7 +292,8 @@ impl Compound {
             Compound::Date => {
                 let [year, month, day] = [0, 1, 2].map(number);
                 let date = || {
-                    let (month, day) = (month.try_into().ok()?, day.try_into().ok()?);
+                    let month = month.try_into().ok()?;
+                    let day = day.try_into().ok()?;
                     Date::new(year.try_into().ok()?, month, day).ok()
                 };
                 let wrong = || format!("{year}-{month}-{day} is not a date").into();

@@ -47,7 +47,8 @@ impl Values {
         self.slots.clear();
         self.bytes.clear();
         self.unmapped.clear();
-        (self.items, self.unmapped_bytes) = (0, 0);
+        self.items = 0;
+        self.unmapped_bytes = 0;
         self.max_bytes = record_bytes + record_bytes.saturating_mul(256).clamp(4 << 20, 64 << 20);
     }
 

@@ -150,7 +150,8 @@ impl Buffer {
             (ColumnWriter::FloatColumnWriter(to), Data::Float(all)) => write_all!(to, all),
             (ColumnWriter::DoubleColumnWriter(to), Data::Double(all)) => write_all!(to, all),
             (ColumnWriter::ByteArrayColumnWriter(to), Data::Bytes(bytes, ends)) => {
-                let (bytes, mut start) = (Bytes::from(bytes), 0);
+                let bytes = Bytes::from(bytes);
+                let mut start = 0;
                 let value = |end: u32| {
                     let range = std::mem::replace(&mut start, end as usize)..end as usize;
                     ByteArray::from(bytes.slice(range))

@@ -31,7 +31,9 @@ fn merge(files: &[Bytes]) -> Result<Option<DataFile>, Error> {
         return Ok(None);
     }
     let mut writer = begin(schema)?;
-    let (mut sources, mut size_bytes, mut rows) = (Vec::new(), 0_i64, 0_i64);
+    let mut sources = Vec::new();
+    let mut size_bytes = 0_i64;
+    let mut rows = 0_i64;
     for file in &files {
         for group in file.metadata.row_groups() {
             sources.push((file, group));
@@ -39,7 +41,8 @@ fn merge(files: &[Bytes]) -> Result<Option<DataFile>, Error> {
             rows = rows.saturating_add(group.num_rows());
             if size_bytes >= ROW_GROUP_BYTES as i64 || rows >= MAX_GROUP_ROWS {
                 write_group(&std::mem::take(&mut sources), &mut writer)?;
-                (size_bytes, rows) = (0, 0);
+                size_bytes = 0;
+                rows = 0;
             }
         }
     }

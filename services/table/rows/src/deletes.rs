@@ -23,7 +23,8 @@ const GROUP_ROWS: usize = 1 << 19;
 /// the full paths as bounds, by which engines find the deletes of a data file.
 pub fn position_deletes(files: &[(&str, &Offsets)]) -> Result<DataFile, Error> {
     let field = |id, name: &str, primitive| {
-        let (name, kind) = (name.to_owned(), Kind::Primitive(primitive));
+        let name = name.to_owned();
+        let kind = Kind::Primitive(primitive);
         parquet_type(&Column { id, name, kind }, true)
     };
     let root = Type::group_type_builder("table").with_fields(vec![

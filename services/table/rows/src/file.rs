@@ -83,7 +83,8 @@ impl ParquetFile {
         let mut group = self.writer.next_row_group()?;
         std::mem::replace(&mut self.buffers, empty).write(&mut group)?;
         group.close()?;
-        (self.buffered_rows, self.estimated_bytes) = (0, 0);
+        self.buffered_rows = 0;
+        self.estimated_bytes = 0;
         Ok(())
     }
 

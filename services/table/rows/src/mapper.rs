@@ -122,7 +122,8 @@ impl<'a> Mapper<'a> {
             true => Ok(Decoded::Plain),
             false => self.decoder.decode(part, input, &mut self.values),
         };
-        let (value, key) = (decode(Part::Value)?, decode(Part::Key)?);
+        let value = decode(Part::Value)?;
+        let key = decode(Part::Key)?;
         let columns = &self.columns;
         let value = match value {
             Decoded::Typed(shape, cell) => Content::Typed(shape, cell),
@@ -194,7 +195,8 @@ impl<'a> Mapper<'a> {
         let values = &mut self.values;
         let mut headers = Cell::NO_ITEMS;
         for (name, value) in &input.headers {
-            let (slot, first) = (values.append(&mut headers, 1), values.reserve(4));
+            let slot = values.append(&mut headers, 1);
+            let first = values.reserve(4);
             values.set(slot, Cell::Struct(first as u32));
             let pairs = [Some(*name), *value].map(|bytes| Content::plain(bytes, values).pair());
             for (slot, cell) in (first..).zip(pairs.into_iter().flatten()) {
@@ -285,7 +287,8 @@ impl<'a> Mapper<'a> {
             Some((&members[index].shape, self.values.member(cell, index)))
         };
         let envelope = self.options.unwrap_debezium.then_some((shape, cell))?;
-        let (after, source) = (member(envelope, "after")?, member(envelope, "source")?);
+        let after = member(envelope, "after")?;
+        let source = member(envelope, "source")?;
         let (Shape::Primitive(Primitive::String), operation) = member(envelope, "op")? else {
             return None;
         };

@@ -102,7 +102,8 @@ fn time(primitive: Primitive, number: i64) -> Option<String> {
 }
 
 fn decimal(unscaled: i128, scale: u8) -> String {
-    let (sign, scale) = (if unscaled < 0 { "-" } else { "" }, usize::from(scale));
+    let sign = if unscaled < 0 { "-" } else { "" };
+    let scale = usize::from(scale);
     let mut text = format!("{sign}{:01$}", unscaled.unsigned_abs(), scale + 1);
     if scale > 0 {
         text.insert(text.len() - scale, '.');

@@ -26,14 +26,18 @@ fn of_column(
     index: usize,
     column: &ColumnDescriptor,
 ) -> Option<ColumnStats> {
-    let (mut values, mut nulls) = (0, 0);
-    let (mut lowers, mut uppers) = (Vec::new(), Vec::new());
+    let mut values = 0;
+    let mut nulls = 0;
+    let mut lowers = Vec::new();
+    let mut uppers = Vec::new();
     // Iceberg's implementations disagree about the order of UUIDs.
     let mut has_bounds = column.logical_type_ref() != Some(&LogicalType::Uuid);
     for chunk in file.row_groups().iter().map(|group| group.column(index)) {
         let stats = chunk.statistics()?;
-        let (count, null_count) = (chunk.num_values() as u64, stats.null_count_opt()?);
-        (values, nulls) = (values + count, nulls + null_count);
+        let count = chunk.num_values() as u64;
+        let null_count = stats.null_count_opt()?;
+        values += count;
+        nulls += null_count;
         if count > null_count {
             let bounds = stats.min_bytes_opt().zip(stats.max_bytes_opt());
             has_bounds &= bounds.is_some();

@@ -201,7 +201,8 @@ impl Rest {
         let response = self.client.execute(request).await;
         let response = response.map_err(|why| failed(cause(&why)))?;
         let status = response.status();
-        let (mut body, mut bytes) = (response.into_body().bytes_stream(), Vec::new());
+        let mut body = response.into_body().bytes_stream();
+        let mut bytes = Vec::new();
         while let Some(chunk) = body.try_next().await.map_err(|why| failed(cause(&why)))? {
             bytes.extend_from_slice(&chunk);
             if bytes.len() > ANSWER_BYTES_MAX {

@@ -202,7 +202,8 @@ impl Index {
                 }
             }
         }
-        (head.covered_range.start, head.swept_to) = (log_start, compacted_to);
+        head.covered_range.start = log_start;
+        head.swept_to = compacted_to;
         self.write(&mut head, &[], false)
     }
 

@@ -105,7 +105,8 @@ impl<'a> Replay<'a> {
     ) -> Result<Committed, Refusal> {
         let mut replay = Replay::to_cut(source, from, basis);
         let range = replay.range.clone();
-        let (mut visible, mut too_late) = (Runs::default(), Runs::default());
+        let mut visible = Runs::default();
+        let mut too_late = Runs::default();
         let mut removed = basis.end.saturating_sub(from).max(0) as u64;
         source::batches(source, &range, |batch| {
             let counts = !batch.is_control() && replay.counts(batch)?;
@@ -115,7 +116,8 @@ impl<'a> Replay<'a> {
                 replay.plain_end
             };
             let mut note = |run: Range<i64>| {
-                let (first, end) = (run.start.max(range.start), run.end.min(range.end));
+                let first = run.start.max(range.start);
+                let end = run.end.min(range.end);
                 removed = removed.saturating_sub(end.saturating_sub(first).max(0) as u64);
                 if counts {
                     visible.push(first..end.min(late_from));

@@ -123,7 +123,8 @@ pub(super) fn backwards(
                 while size_bytes > STRETCH_BYTES
                     && let Some((behind, bytes)) = stretch.pop_front()
                 {
-                    (start, size_bytes) = (behind, size_bytes - bytes.len());
+                    start = behind;
+                    size_bytes -= bytes.len();
                 }
                 start = start.min(batch.base_offset().0.max(range.start));
                 size_bytes += batch.size_bytes();
@@ -146,7 +147,8 @@ pub(super) fn backwards(
             }
         }
         let growth = if size_bytes * 2 < STRETCH_BYTES { 2 } else { 1 };
-        (stride, range.end) = ((range.end - start).saturating_mul(growth), start);
+        stride = (range.end - start).saturating_mul(growth);
+        range.end = start;
     }
     Ok(())
 }

@@ -41,7 +41,8 @@ fn main() -> ExitCode {
     };
     listen();
     let began = Instant::now();
-    let (mut failed, mut all) = (0, Counts::new());
+    let mut failed = 0;
+    let mut all = Counts::new();
     for seed in first..first.saturating_add(count) {
         let ran = catch_unwind(|| run(seed, defect.flatten().copied()));
         match ran.unwrap_or_else(|_| Err("it panicked".to_owned())) {

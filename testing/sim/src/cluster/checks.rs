@@ -404,8 +404,7 @@ fn log_bytes(disk: &dyn Disk, topic: &str) -> std::io::Result<Vec<u8>> {
 }
 
 /// Describes the headers of the first pair of batches that differ.
-fn first_difference(one: &[u8], other: &[u8]) -> (String, String) {
-    let (mut one, mut other) = (one, other);
+fn first_difference(mut one: &[u8], mut other: &[u8]) -> (String, String) {
     loop {
         let batches = (RecordBatchView::parse(one), RecordBatchView::parse(other));
         let shown = |batch: &Result<RecordBatchView<'_>, _>| match batch {

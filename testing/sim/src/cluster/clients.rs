@@ -76,7 +76,8 @@ impl World {
         let Some(place) = place.filter(|place| *place != client.at) else {
             return false;
         };
-        (client.at, client.line) = (place, None);
+        client.at = place;
+        client.line = None;
         client.role.disconnected();
         true
     }

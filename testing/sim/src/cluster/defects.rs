@@ -285,7 +285,8 @@ impl Defect {
         if self == Defect::LogsAreNotCompared {
             let replicas = partitions.iter_mut().flat_map(|one| &mut one.replicas);
             for log in replicas.filter_map(|replica| replica.log.as_mut()) {
-                (log.last_epoch, log.end_offset) = (LeaderEpoch::NONE, log.start_offset);
+                log.last_epoch = LeaderEpoch::NONE;
+                log.end_offset = log.start_offset;
             }
         } else if self == Defect::EmptyElrsNeverElect {
             let image = broker.metadata.image();
@@ -324,7 +325,8 @@ impl Defect {
 /// Makes the broker trust all its logs. A replica stops doubting its log when it is outside both
 /// the ISR and the ELR, so each one briefly gets such an assignment.
 pub(super) fn trust_all(broker: &Broker) {
-    let (image, now) = (broker.metadata.image(), broker.clock.now());
+    let image = broker.metadata.image();
+    let now = broker.clock.now();
     for replica in broker.replicas.partitions.all() {
         let topic = image.topics.by_id(replica.topic_id);
         if let Some(topic) = topic.filter(|_| replica.trust() != Trust::Proven) {

@@ -190,8 +190,10 @@ impl World {
 
     /// Cuts one direction between two brokers, both directions, or all links of one broker.
     fn cut_network(&mut self) {
-        let (one, other) = (self.victim(), self.victim());
-        let (one, other) = (self.machines[one].id, self.machines[other].id);
+        let one = self.victim();
+        let other = self.victim();
+        let one = self.machines[one].id;
+        let other = self.machines[other].id;
         let kind = self.rng.random_range(0..3);
         self.note(format!("cut of kind {kind}: {one} {other}"));
         match kind {
@@ -212,7 +214,8 @@ impl World {
 
     /// Crashes all brokers at once.
     fn crash_all(&mut self) {
-        let (mut spared, is_fully_replicated) = (None, self.is_in_sync());
+        let mut spared = None;
+        let is_fully_replicated = self.is_in_sync();
         if self.plan.is_class_memory {
             let Some(longest) = self.longest_log() else {
                 return;

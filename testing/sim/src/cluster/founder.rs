@@ -79,7 +79,8 @@ impl World {
             return Ok(());
         };
         for machine in self.machines[1..].iter().filter(|_| founder.is_static) {
-            let (node_id, change) = (machine.id, NodeChange::AddVoter);
+            let node_id = machine.id;
+            let change = NodeChange::AddVoter;
             self.command(Command::ChangeNode { node_id, change });
         }
         self.run_until("grown quorum", |world| {
@@ -149,7 +150,8 @@ impl World {
         let is_empty = matches!(self.machines[0].process, Process::Empty);
         if founder.process != self.machines[0].number {
             founder.process = self.machines[0].number;
-            (founder.is_undecided, founder.was_reachable) = (is_empty, true);
+            founder.is_undecided = is_empty;
+            founder.was_reachable = true;
             if is_empty {
                 let delay = Duration::from_millis(self.rng.random_range(0..=CONNECT_MS_MAX));
                 self.machines[0].connected_at = self.clock.elapsed() + delay;

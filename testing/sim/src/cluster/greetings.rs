@@ -68,7 +68,8 @@ impl World {
     }
 
     pub(super) fn deliver_greetings(&mut self) {
-        let (machines, now) = (&self.machines, self.clock.elapsed());
+        let machines = &self.machines;
+        let now = self.clock.elapsed();
         let runs =
             |(at, number): (usize, u64)| machines[at].number == number && !machines[at].is_down();
         self.greetings.retain(|one| runs(one.from) && runs(one.to));

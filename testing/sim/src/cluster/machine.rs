@@ -157,10 +157,8 @@ impl Machine {
     /// Simulates the threads that probe the log directories. Returns false while the broker is
     /// frozen.
     pub(super) fn probe_disks(&self) -> bool {
-        let (is_frozen, broker) = (
-            self.is_frozen(),
-            self.broker().filter(|_| !self.is_paused()),
-        );
+        let is_frozen = self.is_frozen();
+        let broker = self.broker().filter(|_| !self.is_paused());
         for dir in broker.iter().flat_map(|one| one.replicas.log_dirs.iter()) {
             match is_frozen {
                 true => dir.watchdog.probe_begins(self.clock.now()),
@@ -341,7 +339,8 @@ impl Machine {
             joins,
         };
         let cluster_peers = (!self.is_alone()).then_some(cluster_peers);
-        let (now, config) = (self.clock.now(), &self.config);
+        let now = self.clock.now();
+        let config = &self.config;
         let registering = BrokerRegistration::begin(
             config,
             &dirs,
@@ -357,7 +356,8 @@ impl Machine {
 
     /// Runs one step of the process. An error means that the process has ended.
     pub(super) fn step(&mut self, rng: &mut StdRng, defect: Option<Defect>) -> Result<(), String> {
-        let (now, now_ms) = (self.clock.now(), self.clock.wall_ms());
+        let now = self.clock.now();
+        let now_ms = self.clock.wall_ms();
         let is_second_cluster = self.is_second_cluster();
         match std::mem::replace(&mut self.process, Process::Down) {
             Process::Joining(mut registering, dirs) => {

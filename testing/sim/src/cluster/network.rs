@@ -96,7 +96,8 @@ impl Network {
 
     pub(super) fn set_conditions(&self, loss_every: u32, delay_max_ms: u64) {
         let mut state = self.state.lock();
-        (state.loss_every, state.delay_max_ms) = (loss_every, delay_max_ms);
+        state.loss_every = loss_every;
+        state.delay_max_ms = delay_max_ms;
     }
 
     /// Cuts the direction from `from` to `to`. A node can always reach itself.
@@ -139,7 +140,8 @@ impl Network {
             // Deliver a late duplicate, as if from an abandoned connection. No sender waits for
             // ticket 0.
             let late = Duration::from_millis(state.rng.random_range(0..5_000));
-            let (ticket, command) = (0, command.clone());
+            let ticket = 0;
+            let command = command.clone();
             let what = Payload::Command { ticket, command };
             state.put(self.clock.elapsed() + late, SimMessage { from, to, what });
         }
@@ -163,7 +165,8 @@ impl Network {
         for (ticket, asker) in lost {
             let what = Payload::Lost { ticket };
             let soon = self.clock.elapsed() + Duration::from_millis(1);
-            let (from, to) = (asker, asker);
+            let from = asker;
+            let to = asker;
             state.put(soon, SimMessage { from, to, what });
         }
         if is_refused {
@@ -212,7 +215,8 @@ impl Network {
             Payload::Raft(message) => event_queue.notify(ControllerEvent::Raft { from, message }),
             Payload::Ended(node) => event_queue.notify(ControllerEvent::Ended(node)),
             Payload::Command { ticket, command } => {
-                let (network, applied) = (Arc::clone(self), Arc::clone(event_queue));
+                let network = Arc::clone(self);
+                let applied = Arc::clone(event_queue);
                 let done = move |reply| {
                     let answer = Payload::Answer {
                         ticket,
@@ -258,7 +262,8 @@ impl State {
             _ => return,
         };
         let what = Payload::Lost { ticket };
-        let (from, to) = (asker, asker);
+        let from = asker;
+        let to = asker;
         self.put(at, SimMessage { from, to, what });
     }
 }

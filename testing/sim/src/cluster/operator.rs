@@ -61,7 +61,8 @@ impl World {
             self.elect_preferred();
         }
         if self.occurs(operator_plan.full_disks) {
-            let (at, has_capacity) = (self.victim(), self.rng.random());
+            let at = self.victim();
+            let has_capacity = self.rng.random();
             let lasts = Duration::from_millis(self.rng.random_range(500..9_000));
             self.fill_disk(at, has_capacity, lasts);
         }
@@ -226,7 +227,8 @@ impl World {
         if let Some(snapshot) = self.machines[at].snapshot.take_if(|_| kind >= 3) {
             return self.restore(at, &snapshot);
         }
-        let (machine, seed) = (&mut self.machines[at], self.rng.random());
+        let machine = &mut self.machines[at];
+        let seed = self.rng.random();
         if let Some(second) = machine.second_disk.as_mut().filter(|_| kind == 1) {
             *second = MemoryDisk::with_seed(seed);
             self.summary.logs_lost += 1;
@@ -240,7 +242,8 @@ impl World {
 
     /// Restores the disks of a broker that is down from `snapshot`.
     pub(super) fn restore(&mut self, at: usize, snapshot: &[MemoryDisk]) {
-        let (machine, seed) = (&mut self.machines[at], self.rng.random());
+        let machine = &mut self.machines[at];
+        let seed = self.rng.random();
         machine.disk = copy(&snapshot[0], seed);
         machine.second_disk = snapshot.get(1).map(|disk| copy(disk, seed));
         self.summary.disks_restored += 1;

@@ -91,19 +91,24 @@ impl Settings {
         let mut given = *self;
         match defect {
             Some(Defect::GroupsStartAtTheEnd) => {
-                (given.starts_at_end, self.starts_at_end) = (true, false);
+                given.starts_at_end = true;
+                self.starts_at_end = false;
             }
             Some(Defect::AbortedRecordsAreDelivered) => {
-                (given.is_read_committed, self.is_read_committed) = (false, true);
+                given.is_read_committed = false;
+                self.is_read_committed = true;
             }
             Some(Defect::DeadLettersAreNotWritten) => {
-                (given.has_dead_letters, self.has_dead_letters) = (false, true);
+                given.has_dead_letters = false;
+                self.has_dead_letters = true;
             }
             Some(Defect::DeadLettersAreRefused) => {
-                (given.has_dead_letters, self.has_dead_letters) = (true, true);
+                given.has_dead_letters = true;
+                self.has_dead_letters = true;
             }
             Some(Defect::PausesAreSkipped) => {
-                (given.pause, self.pause) = (Duration::ZERO, Duration::from_millis(100));
+                given.pause = Duration::ZERO;
+                self.pause = Duration::from_millis(100);
             }
             Some(Defect::LocksEndEarly) => self.lock *= 2,
             _ => {}
@@ -165,7 +170,8 @@ pub fn run(seed: u64, defect: Option<Defect>) -> Result<Counts, Failure> {
         plan.topics = plan.topics.min(2);
     });
     // Without a lease, a deposed leader hands out records that its successor has finished.
-    (world.has_leases, world.model.former_leaders_answer) = (true, false);
+    world.has_leases = true;
+    world.model.former_leaders_answer = false;
     world.plan.operator_plan = OperatorPlan::of(&mut world.rng);
     world.plan.operator_plan.losses = 0;
     world.plan.operator_plan.upgrades = 0;
@@ -297,7 +303,8 @@ impl Queue<'_> {
         let mut drained = 0;
         for topic in response.groups.iter().flat_map(|group| &group.topics) {
             for partition in topic.partitions.iter().filter(|it| it.error_code == 0) {
-                let (start, now) = (partition.start_offset, self.world.clock.elapsed());
+                let start = partition.start_offset;
+                let now = self.world.clock.elapsed();
                 let is_at_end = self.oracle.start_reported(topic.topic_id, start, now)?;
                 drained += usize::from(is_at_end && partition.lag == 0);
             }
@@ -309,11 +316,13 @@ impl Queue<'_> {
     /// Runs until the lag is 0 and the workers have fetched from every partition without an error.
     fn drain(&mut self) -> Result<(), Violation> {
         let began = self.world.clock.elapsed();
-        (self.observer, self.is_drained) = (Coordinator::default(), false);
+        self.observer = Coordinator::default();
+        self.is_drained = false;
         while !(self.is_drained && self.oracle.were_all_fetched_since(began)) {
             self.step()?;
             if self.world.clock.elapsed() > began + DRAIN_MAX {
-                let (oracle, cluster) = (self.oracle.state(), self.world.state());
+                let oracle = self.oracle.state();
+                let cluster = self.world.state();
                 let what = format!("the lag does not reach 0: {oracle} {cluster}");
                 return Err(Violation::Stuck { what });
             }

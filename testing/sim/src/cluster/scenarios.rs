@@ -57,7 +57,8 @@ impl World {
         self.elect_preferred();
         self.run_for(Duration::from_millis(200))?;
         let leader = self.leader();
-        let (at, lasts) = (leader.0 as usize - 1, 2 * HANDOVER_MAX);
+        let at = leader.0 as usize - 1;
+        let lasts = 2 * HANDOVER_MAX;
         match hangs {
             true => self.hang_disk(at, lasts),
             false => self.fill_disk(at, true, lasts),
@@ -155,7 +156,8 @@ impl World {
     fn roll_back_voter(&mut self) -> Result<(), Violation> {
         let old = Vec::from_iter(self.machines[0].disks().map(|disk| copy(disk, 0)));
         self.change_metadata("1000")?;
-        let (down, late) = (Arc::new(()), Arc::new(()));
+        let down = Arc::new(());
+        let late = Arc::new(());
         for (machine, until) in self.machines.iter_mut().zip([&down, &late, &down]) {
             machine.kept_down = Arc::downgrade(until);
         }

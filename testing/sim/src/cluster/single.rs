@@ -463,7 +463,8 @@ impl World {
                 && epoch <= before
             {
                 let at = format!("{}-{}", key.0, key.1);
-                let (from, to) = (before.into(), epoch.into());
+                let from = before.into();
+                let to = epoch.into();
                 return Err(Violation::WentBack {
                     at,
                     what: "leader epoch at start",

@@ -281,7 +281,8 @@ impl States {
     fn compact(&mut self) -> Result<(), Violation> {
         let is_copied = |tp: TopicPartition| {
             let assigned = &self.world.known.get(TOPICS[tp.0])?[tp.1].replicas;
-            let (mut compacted, mut copied) = (Offset::ZERO, Offset(i64::MAX));
+            let mut compacted = Offset::ZERO;
+            let mut copied = Offset(i64::MAX);
             for id in assigned {
                 let replica = replica(machine_of(&self.world.machines, *id)?, tp)?;
                 compacted = compacted.max(replica.checkpoint_marks()?.compacted_to);
@@ -297,7 +298,8 @@ impl States {
         let Some(broker) = machine.broker().filter(|_| !machine.is_frozen()).cloned() else {
             return Ok(());
         };
-        let (replicas, cleaner) = (&broker.replicas, &broker.replicas.cleaner);
+        let replicas = &broker.replicas;
+        let cleaner = &broker.replicas.cleaner;
         if rng.random_ratio(1, 3) {
             let topic = rng.random_range(0..2);
             let _ = cleaner.compact_topic(TOPICS[topic]);

@@ -77,7 +77,9 @@ pub fn run(seed: u64, defect: Option<Defect>) -> Result<Counts, Failure> {
 }
 
 fn wrong<T>(log: &Log, what: String) -> Result<T, Violation> {
-    let (name, epoch, bounds) = (log.name, log.epoch.0, log.bounds);
+    let name = log.name;
+    let epoch = log.epoch.0;
+    let bounds = log.bounds;
     let what = format!("{name} {what}; now in epoch {epoch} with {bounds:?}");
     Err(Violation::Answer { what })
 }
@@ -217,7 +219,8 @@ impl Run {
             }
         }
         for broker in self.world.machines.iter().filter_map(Machine::broker) {
-            let (id, used_bytes) = (broker.node_id, broker.tier.memory_bytes());
+            let id = broker.node_id;
+            let used_bytes = broker.tier.memory_bytes();
             if used_bytes > MEMORY_BYTES {
                 let what = format!("broker {id} exceeds its memory budget with {used_bytes} bytes");
                 return Err(Violation::Answer { what });
@@ -257,8 +260,11 @@ impl Run {
             };
             log.tiered_to = log.tiered_to.max(state.index.end.0);
             if self.states.insert(log.name, Arc::clone(&state)).as_ref() != Some(&state) {
-                let (index, name) = (&state.index, log.name);
-                let (version, start, end) = (index.version, state.start, index.end);
+                let index = &state.index;
+                let name = log.name;
+                let version = index.version;
+                let start = state.start;
+                let end = index.end;
                 self.world
                     .note(format!("tier {version} of {name} has {start}..{end}"));
             }
@@ -341,7 +347,8 @@ impl Run {
     /// Reads every log from its start to its end.
     fn read_all(&mut self) -> Result<(), Violation> {
         for at in 0..self.logs.len() {
-            let (mut offset, mut since) = (0, self.world.clock.elapsed());
+            let mut offset = 0;
+            let mut since = self.world.clock.elapsed();
             loop {
                 let log = &self.logs[at];
                 offset = offset.max(log.bounds.kept_from);
@@ -362,7 +369,8 @@ impl Run {
                 if let Some((asked, answer)) = self.ask(at, Query::Fetch(fetch))?
                     && let Some(next) = self.check(at, &asked, &answer)?
                 {
-                    (offset, since) = (next, self.world.clock.elapsed());
+                    offset = next;
+                    since = self.world.clock.elapsed();
                 }
             }
         }

@@ -72,7 +72,8 @@ impl SimTxnSender {
             && let Some(given_up) = self.running.remove(&line)
             && given_up.link.outstanding_bytes() > 0
         {
-            let (link, process) = (given_up.link, given_up.process);
+            let link = given_up.link;
+            let process = given_up.process;
             self.abandoned.push((line, link, process, now + LATE));
         }
         if !self.running.contains_key(&line) && other.runs && other.hears && other.is_heard {
@@ -125,7 +126,8 @@ fn send(
     let call = me.inter_broker.take(|to, channel| (to, channel) == line)?;
     let number = SENDERS_FROM + u16::try_from(me.node_id.0).unwrap_or_default();
     let open = || Link::open(other.broker, number, ListenerName::new("PLAINTEXT"));
-    let (mut link, mut again) = (open(), open());
+    let mut link = open();
+    let mut again = open();
     let frame = match (call.channel, defect) {
         (Channel::Markers, Some(defect)) => edited(&call.frame, |it| corrupt_markers(it, defect)),
         (Channel::ShareState, Some(Defect::SharesAreNotRewound)) => {

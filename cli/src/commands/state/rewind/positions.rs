@@ -180,7 +180,8 @@ impl Positions {
             let ends = settled_state(session, topic.name)?.cut.offsets().0;
             let pending = Pending::find(session, topic, &moves, offsets.time_ms)?;
             for (partition, it) in &mut moves {
-                (it.to, it.repeated) = (ends[*partition as usize], Some(0));
+                it.to = ends[*partition as usize];
+                it.repeated = Some(0);
             }
             if let Some(pending) = pending {
                 pending.each(client, |record| {
@@ -334,7 +335,8 @@ impl Offsets<'_> {
     }
 
     fn lost(&self, (topic, partition): &PartitionKey, why: &str) -> Fault {
-        let (group, time) = (self.group, time_text(self.time_ms));
+        let group = self.group;
+        let time = time_text(self.time_ms);
         let what =
             format!("\"{group}\" cannot go back to {time} in \"{topic}\" partition {partition}");
         Fault::new("E1728", Exit::NotFound, what).why(why)

@@ -87,7 +87,8 @@ fn before_first_append(
     topic: &str,
     newest_ms: i64,
 ) -> Result<i64, StateError> {
-    let (mut before_ms, mut after_ms) = (0, newest_ms);
+    let mut before_ms = 0;
+    let mut after_ms = newest_ms;
     while after_ms - before_ms > 1_000 {
         let middle_ms = before_ms.midpoint(after_ms);
         match topic::activity(brokers, topic, &[before_ms, middle_ms])?[..] {

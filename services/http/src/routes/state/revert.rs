@@ -159,7 +159,8 @@ impl Job {
         then: &ResolvedCut,
         seen: Option<At>,
     ) -> Answer<Reverted> {
-        let (topic, prefix) = (&self.topic, &self.selection.prefix);
+        let topic = &self.topic;
+        let prefix = &self.selection.prefix;
         let connect = || self.node.connect(CLIENT_ID, TIMEOUT);
         let id = revert::transactional_id(topic);
         let target = then.state(brokers, prefix)?;
@@ -265,8 +266,9 @@ impl Job {
                 listed_bytes += line.get().len();
                 result.changes.push(line);
             } else if needs_only_counts {
-                (result.added, result.changed, result.removed) =
-                    (diff.added, diff.changed, diff.removed);
+                result.added = diff.added;
+                result.changed = diff.changed;
+                result.removed = diff.removed;
                 break;
             }
             if let Some(writer) = &mut writer {
@@ -285,7 +287,8 @@ fn changed_since(
     latest: &State,
     prefix: &[u8],
 ) -> Answer<impl Fn(&[u8]) -> bool + use<>> {
-    let (hasher, mut hashes) = (RandomState::new(), HashSet::new());
+    let hasher = RandomState::new();
+    let mut hashes = HashSet::new();
     if let Some(seen) = seen {
         let seen = ResolvedCut::at(brokers, &latest.cut.topic, &seen)?;
         if seen != latest.cut {

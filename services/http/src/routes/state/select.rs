@@ -112,10 +112,8 @@ pub(super) async fn folded(
     mut decoder: Decoder,
 ) -> Answer<(Body, u64)> {
     let permit = Arc::clone(&rebuild.rebuilds.folds).acquire_owned().await;
-    let (topic, decode) = (
-        page.cut.topic.clone(),
-        decode(&rebuild.node, &page.cut, &selection),
-    );
+    let topic = page.cut.topic.clone();
+    let decode = decode(&rebuild.node, &page.cut, &selection);
     let fold_bytes = rebuild.node.config.memory.bytes_for(Budget::FOLD);
     let begun = rebuild.step(Step::Pass, move |brokers| {
         let mut selected = selection.read(brokers, &page, decode, fold_bytes)?;

@@ -120,7 +120,8 @@ impl Copier<'_> {
         // records remain.
         if from <= range.log_start_offset {
             self.run.note(at, |one| {
-                (one.fresh_ms, one.is_watched) = (Some(now_ms), true);
+                one.fresh_ms = Some(now_ms);
+                one.is_watched = true;
                 one.compacted_below = compacted_below.unwrap_or(0);
             });
             return Ok(());
@@ -161,7 +162,8 @@ impl Copier<'_> {
             &format!("may lack tombstones {why}"),
         )?;
         self.run.note(at, |one| {
-            (one.fresh_ms, one.is_watched) = (Some(now_ms), true);
+            one.fresh_ms = Some(now_ms);
+            one.is_watched = true;
             one.compacted_below = purged_below.unwrap_or(0);
         });
         Ok(())

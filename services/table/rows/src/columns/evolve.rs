@@ -71,7 +71,8 @@ impl Columns {
             ));
         }
         self.version += u32::from(growth.has_promoted || growth.last_id > self.last_id);
-        (self.root, self.last_id) = (root, growth.last_id);
+        self.root = root;
+        self.last_id = growth.last_id;
         Ok(())
     }
 }
@@ -160,7 +161,8 @@ impl Fields {
         if is_root && !matches!(member.identity, Identity::Added(_)) {
             taken.extend(RESERVED.map(str::to_owned));
         }
-        let (mut name, mut number) = (wanted.clone(), 1);
+        let mut name = wanted.clone();
+        let mut number = 1;
         while taken.contains(&name.to_lowercase()) {
             number += 1;
             name = format!("{wanted}_{number}");
@@ -275,7 +277,8 @@ impl Growth {
                 Kind::List(element.into())
             }
             Shape::Map(of_key, shape) => {
-                let (mut key, mut value) = (self.column("key"), self.column("value"));
+                let mut key = self.column("key");
+                let mut value = self.column("value");
                 (key.kind, value.kind) = (Kind::Primitive(*of_key), self.kind(shape));
                 Kind::Map(key.into(), value.into())
             }

@@ -74,7 +74,8 @@ impl Books {
                 .min()
                 .unwrap_or(0)
         };
-        let (from, to) = (any(), any());
+        let from = any();
+        let to = any();
         let is_free = |at: usize| {
             self.accounts[at].held_by.is_none() && self.accounts[at].free_from_ms <= now_ms
         };

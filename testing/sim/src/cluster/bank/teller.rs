@@ -92,17 +92,16 @@ impl Teller {
         let Some(Transfer { balances, attempt }) = self.transfer else {
             return;
         };
-        let (commits, topics) = (world.rng.random_bool(0.9), books.topics);
+        let commits = world.rng.random_bool(0.9);
+        let topics = books.topics;
         self.steps = vec![
             Step::End { commits },
             Step::Write((topics[0], 0), [b'l', self.number], attempt),
             Step::Write((topics[topics.len() - 1], 1), [b'r', self.number], attempt),
         ];
         for (account, balance) in balances {
-            let (at, topic) = (
-                usize::from(account),
-                topics[usize::from(account) % topics.len()],
-            );
+            let at = usize::from(account);
+            let topic = topics[usize::from(account) % topics.len()];
             let partition = at / topics.len() % world.known.get(topic).map_or(1, Vec::len);
             // Aborted transfers write wrong balances, so the sum is wrong if they ever become
             // visible.
@@ -116,7 +115,8 @@ impl Teller {
         let id = api::TransactionalId(StrBytes::from_string(format!("teller-{}", self.number)));
         let (broker, frame) = match step {
             Step::Find => {
-                let (request, at) = (api::FindCoordinatorRequest::default(), world.victim());
+                let request = api::FindCoordinatorRequest::default();
+                let at = world.victim();
                 (
                     world.machines[at].id,
                     encode(1, 3, &request.with_key(id.0).with_key_type(1)),
@@ -158,11 +158,13 @@ impl Teller {
         number: i64,
         now_ms: i64,
     ) -> Option<api::ProduceRequest> {
-        let ((id, epoch), sequence) = (self.producer, self.sequences.get(&place));
+        let (id, epoch) = self.producer;
+        let sequence = self.sequences.get(&place);
         let batch =
             BatchBuilder::new().producer(ProducerId(id.0), epoch, sequence.copied().unwrap_or(0));
         let mut batch = batch.transactional(true);
-        let (value, attempt) = (number.to_be_bytes(), self.transfer?.attempt.to_be_bytes());
+        let value = number.to_be_bytes();
+        let attempt = self.transfer?.attempt.to_be_bytes();
         let value = (number != 0).then_some(&value[..]);
         batch.append(now_ms, Some(&key), value, &[(b"attempt", Some(&attempt))]);
         let partition = PartitionProduceData::default()
@@ -208,7 +210,8 @@ impl Teller {
             }
         };
         if let Some(producer) = producer.filter(|_| code == 0) {
-            (self.producer, self.sequences) = (producer, BTreeMap::new());
+            self.producer = producer;
+            self.sequences = BTreeMap::new();
         }
         Ok(ErrorCode(code))
     }

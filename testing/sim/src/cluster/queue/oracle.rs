@@ -410,7 +410,9 @@ impl Oracle {
     /// Describes the first unfinished record of each partition, for a failure report.
     pub(super) fn state(&self) -> String {
         let describe = |it: &Partition| {
-            let (name, end, next) = (&it.log.name, it.log.end(), it.histories.get(it.start));
+            let name = &it.log.name;
+            let end = it.log.end();
+            let next = it.histories.get(it.start);
             format!(
                 "{name}: {} of {end}, fetched at {:?}, {next:?}",
                 it.start, it.fetched_at

@@ -232,7 +232,8 @@ impl Session {
             if request.acquires {
                 fetch.max_wait_ms = [0, 100, 300][world.rng.random_range(0..3)];
                 fetch.max_bytes = [300, 1 << 20][world.rng.random_range(0..2)];
-                (fetch.min_bytes, fetch.max_records) = (1, member.max_records);
+                fetch.min_bytes = 1;
+                fetch.max_records = member.max_records;
             }
             encode(1, VERSION, &fetch.with_is_renew_ack(renews))
         } else {
@@ -312,7 +313,8 @@ impl Session {
         world: &mut World,
         oracle: &mut Oracle,
     ) -> Result<(), Violation> {
-        let (mut results, mut fetched) = (BTreeMap::new(), BTreeMap::new());
+        let mut results = BTreeMap::new();
+        let mut fetched = BTreeMap::new();
         let error = if request.is_fetch {
             let (_, response) = decode::<api::ShareFetchResponse>(frame, VERSION)?;
             for mut topic in response.responses {
@@ -381,15 +383,18 @@ impl Session {
         world: &mut World,
         oracle: &mut Oracle,
     ) -> Result<(), Violation> {
-        let (mut records, mut rest) = (BTreeMap::new(), &data.records[..]);
+        let mut records = BTreeMap::new();
+        let mut rest = &data.records[..];
         while let Ok(batch) = RecordBatchView::parse(rest) {
             records.extend(log::records(batch).into_iter().map(|it| (it.offset.0, it)));
             rest = &rest[batch.size_bytes()..];
         }
-        let (now, lock) = (world.clock.elapsed(), oracle.settings.lock);
+        let now = world.clock.elapsed();
+        let lock = oracle.settings.lock;
         for range in &data.acquired_records {
             for offset in range.first_offset..=range.last_offset {
-                let (count, record) = (range.delivery_count, records.get(&offset));
+                let count = range.delivery_count;
+                let record = records.get(&offset);
                 oracle.acquired(exchange, offset, count, record, now)?;
                 let soon = Duration::from_millis(world.rng.random_range(0..80));
                 let (kind, takes, renews) = match world.rng.random_range(0..300) {

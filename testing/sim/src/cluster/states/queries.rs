@@ -72,7 +72,8 @@ impl States {
             }
             Err(error) => Err(error.to_string()),
         };
-        let (name, now_ms) = (TOPICS[topic], self.world.clock.wall_ms());
+        let name = TOPICS[topic];
+        let now_ms = self.world.clock.wall_ms();
         judged
             .map(|()| None)
             .or_else(|why| wrong(format!("{name} at {at:?}, asked at {now_ms}: {why}")))
@@ -121,7 +122,8 @@ impl States {
         let before = self.world.noted;
         let cut = ResolvedCut::at(self, topic, at)?;
         let state = cut.state(self, &[])?;
-        let (mut pages, mut entries) = (state.records().entries(), Vec::new());
+        let mut pages = state.records().entries();
+        let mut entries = Vec::new();
         while let Some(entry) = pages.next(self)? {
             entries.push(entry);
         }
@@ -214,7 +216,8 @@ impl States {
 
     /// Checks the cut, and returns each partition's offset range for non-transactional records.
     fn check_cut(&self, topic: usize, at: &At, state: &State) -> Result<Vec<Range<usize>>, String> {
-        let (resolved, cut) = (&state.cut, state.cut.offsets());
+        let resolved = &state.cut;
+        let cut = state.cut.offsets();
         if matches!(at, At::Offsets(asked) if *asked != cut) {
             return Err(format!("the cut is {cut}"));
         }
@@ -255,7 +258,8 @@ impl States {
 
     /// The reference replay: returns the last visible record of each key in each partition.
     fn replay(&mut self, topic: usize, plain: &[Range<usize>], rule: &Rule) -> Vec<Entry> {
-        let (mut lasts, mut is_torn) = (BTreeMap::new(), false);
+        let mut lasts = BTreeMap::new();
+        let mut is_torn = false;
         for (index, plain) in plain.iter().enumerate() {
             let log = self.reference.of((topic, index)).log.iter().enumerate();
             for (offset, written) in log.skip(plain.start) {
@@ -289,7 +293,8 @@ impl States {
             return rivals.first();
         };
         let time_of = |entry: &Entry| {
-            let (tp, offset) = ((topic, entry.partition as usize), entry.record.offset);
+            let tp = (topic, entry.partition as usize);
+            let offset = entry.record.offset;
             self.world
                 .leader_replica(tp)?
                 .append_times(&[offset])
@@ -302,12 +307,14 @@ impl States {
     }
 
     fn verify(&mut self, topic: usize, at: &At, got: &Answers) -> Result<(), String> {
-        let (cut, plain) = (&got.state.cut, self.check_cut(topic, at, &got.state)?);
+        let cut = &got.state.cut;
+        let plain = self.check_cut(topic, at, &got.state)?;
         self.count("cuts of deposed leaders", self.has_asked_deposed);
         let rule = cut
             .time_ms
             .map_or_else(|| Rule::Markers(topic, cut.offsets()), Rule::Stamps);
-        let (lasts, mut unsure) = (self.replay(topic, &plain, &rule), BTreeSet::new());
+        let lasts = self.replay(topic, &plain, &rule);
+        let mut unsure = BTreeSet::new();
         let mut wanted = Vec::new();
         for rivals in lasts.chunk_by(|one, next| key_of(one) == key_of(next)) {
             match self.latest(topic, rivals, got.is_steady) {

@@ -164,10 +164,12 @@ impl ReferenceModel {
     }
 
     fn take(&mut self, tp: TopicPartition, batch: RecordBatchView<'_>) -> Result<(), Violation> {
-        let (story, header) = (&mut self.stories[tp.0][tp.1], batch.header());
+        let story = &mut self.stories[tp.0][tp.1];
+        let header = batch.header();
         let ends = story.ends.entry(header.leader_epoch).or_default();
         let seen = ends.get(ends.partition_point(|(end, _)| *end <= header.base_offset));
-        let (time_ms, producer) = (seen.map(|(_, time_ms)| *time_ms), header.producer_id.0);
+        let time_ms = seen.map(|(_, time_ms)| *time_ms);
+        let producer = header.producer_id.0;
         let Some(commits) = batch.check().ok().and_then(ended_transaction) else {
             let records = Records::open(batch, RecordLimits::default());
             for record in records.into_iter().flatten().flatten() {

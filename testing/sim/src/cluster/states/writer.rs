@@ -96,7 +96,8 @@ impl Writer {
     }
 
     fn reinitialize(&mut self) {
-        (self.producer, self.steps) = (None, Vec::new());
+        self.producer = None;
+        self.steps = Vec::new();
     }
 
     fn plan(&mut self, rng: &mut StdRng, reference: &mut ReferenceModel) {
@@ -106,7 +107,8 @@ impl Writer {
             (None, _) => vec![Step::Write(any(rng))],
             (Some(_), None) => vec![Step::Init, Step::Find],
             (Some(_), Some(_)) => {
-                let (mut steps, mut topic_partitions) = (vec![Step::End], BTreeSet::new());
+                let mut steps = vec![Step::End];
+                let mut topic_partitions = BTreeSet::new();
                 for _ in 0..rng.random_range(1..=5) {
                     let tp = any(rng);
                     topic_partitions.insert(tp);
@@ -147,7 +149,8 @@ impl Writer {
         reference: &ReferenceModel,
         scatters: bool,
     ) -> Bytes {
-        let (id, rng) = (self.id.clone().unwrap_or_default(), &mut world.rng);
+        let id = self.id.clone().unwrap_or_default();
+        let rng = &mut world.rng;
         let (producer, epoch) = self.producer.unwrap_or_default();
         match step {
             Step::Write(tp) => self.produce(tp, world, scatters),
@@ -191,7 +194,8 @@ impl Writer {
     }
 
     fn produce(&mut self, tp: TopicPartition, world: &mut World, scatters: bool) -> Bytes {
-        let (mut batch, rng) = (BatchBuilder::new(), &mut world.rng);
+        let mut batch = BatchBuilder::new();
+        let rng = &mut world.rng;
         if let Some((id, epoch)) = self.producer {
             let sequence = self.sequences.get(&tp).copied().unwrap_or(0);
             batch = batch
@@ -266,7 +270,8 @@ impl Writer {
             }
         };
         if code == 0 && next.is_some() {
-            (self.producer, self.sequences) = (next, BTreeMap::new());
+            self.producer = next;
+            self.sequences = BTreeMap::new();
         }
         Ok(ErrorCode(code))
     }

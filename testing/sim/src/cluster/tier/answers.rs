@@ -52,8 +52,12 @@ pub(super) fn check(
         (_, error) => check.error(error).map(|()| None),
     };
     checked.or_else(|why| {
-        let (code, offset, time) = (answer.code, answer.offset, answer.timestamp);
-        let (broker, epoch, aborted) = (asked.broker, answer.epoch, &answer.aborted);
+        let code = answer.code;
+        let offset = answer.offset;
+        let time = answer.timestamp;
+        let broker = asked.broker;
+        let epoch = answer.epoch;
+        let aborted = &answer.aborted;
         let what = format!(
             "on broker {broker}: {why}: {asked:?} got error {code}, offset {offset}, time {time}, \
              epoch {epoch}, aborted {aborted:?}"
@@ -90,14 +94,17 @@ impl Check<'_> {
 
     fn records(&mut self, fetch: Fetch) -> Result<Option<i64>, String> {
         let mut rest = &self.answer.records[..];
-        let (mut next, mut count) = (fetch.offset, 0);
+        let mut next = fetch.offset;
+        let mut count = 0;
         let mut aborted = self.answer.aborted.clone();
         let mut dropped = BTreeSet::new();
         let is_deleted = self.asked.is_to_leader && next < self.asked.before.deleted_to;
         require(rest.is_empty() || !is_deleted, "a deleted record is served")?;
         while let Ok(view) = RecordBatchView::parse(rest) {
-            (rest, count) = (&rest[view.size_bytes()..], count + 1);
-            let (header, last) = (view.header(), view.last_offset().0);
+            rest = &rest[view.size_bytes()..];
+            count += 1;
+            let header = view.header();
+            let last = view.last_offset().0;
             let Some(batch) = self.log.batch(next) else {
                 // A follower may know of a commit that no leader has reported yet.
                 let is_known = self.asked.is_to_leader && self.log.bounds.losses == 0;
@@ -145,7 +152,9 @@ impl Check<'_> {
     }
 
     fn border(&mut self, border: i64) -> Result<(), String> {
-        let (before, now, offset) = (self.asked.before, self.log.bounds, self.answer.offset);
+        let before = self.asked.before;
+        let now = self.log.bounds;
+        let offset = self.answer.offset;
         let is_switched = self.log.rules.is_switched;
         let tier_end = if is_switched { 0 } else { before.tier_end };
         let covered_to = self.log.tiered_to.max(now.kept_from);
@@ -165,7 +174,8 @@ impl Check<'_> {
     }
 
     fn search(&mut self, time: i64) -> Result<(), String> {
-        let (log, answer) = (self.log, self.answer);
+        let log = self.log;
+        let answer = self.answer;
         // As in Kafka, there is no youngest record while that record is not committed.
         if time == MAX_TIMESTAMP && answer.offset == -1 && log.written_to > self.asked.before.end {
             return Ok(());
@@ -201,7 +211,8 @@ impl Check<'_> {
     }
 
     fn end_of_epoch(&mut self, epoch: i32) -> Result<(), String> {
-        let (log, answer) = (self.log, self.answer);
+        let log = self.log;
+        let answer = self.answer;
         let batches = log.batches_from(log.bounds.kept_from);
         let of_epoch = batches.filter(|batch| batch.header.leader_epoch.0 == epoch);
         let Some(end) = of_epoch.last().map(|it| it.header.last_offset().0 + 1) else {

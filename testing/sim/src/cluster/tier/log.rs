@@ -159,7 +159,8 @@ impl Log {
                 continue;
             }
             if marks.leader_epoch > self.epoch {
-                (self.leader, self.epoch) = (broker.node_id, marks.leader_epoch);
+                self.leader = broker.node_id;
+                self.epoch = marks.leader_epoch;
                 self.compare(&leader, &marks)?;
             }
             self.read(&leader, &marks)?;
@@ -252,7 +253,8 @@ impl Log {
 
     fn append(&mut self, view: RecordBatchView<'_>) -> Result<(), Violation> {
         let header = *view.header();
-        let (offset, producer) = (header.base_offset.0, header.producer_id.0);
+        let offset = header.base_offset.0;
+        let producer = header.producer_id.0;
         let mut outcome = Outcome::Committed;
         // A second unclean election may bring back a log in which the transaction continues.
         if let Some((_, commits)) = self.lost_markers.remove(&producer)

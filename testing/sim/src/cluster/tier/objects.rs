@@ -78,7 +78,8 @@ impl Run {
         if let Some(producer) = log.lost_markers.keys().next() {
             return Some(format!("the marker of producer {producer} is missing"));
         }
-        let (start, end) = (state.start.0, log.bounds.end);
+        let start = state.start.0;
+        let end = log.bounds.end;
         let mut is_stable = true;
         for &id in &partition.replicas {
             let Some(replica) = replica(&self.world, id, log) else {

@@ -100,7 +100,8 @@ impl Fetch {
 
 impl Query {
     fn encode(self, log: &Log, defect: Option<Defect>) -> Bytes {
-        let (name, client) = (topic_name(log.name), api::BrokerId(-1));
+        let name = topic_name(log.name);
+        let client = api::BrokerId(-1);
         match self {
             Query::Fetch(fetch) => {
                 let request = fetch.request().with_topics(vec![fetch.of(log)]);
@@ -148,25 +149,30 @@ impl Query {
                 let it = &all.responses[0].partitions[0];
                 let aborted = it.aborted_transactions.iter().flatten();
                 let aborted = aborted.map(|one| (one.first_offset, one.producer_id.0));
-                (answer.code, answer.aborted) = (it.error_code, aborted.collect());
+                answer.code = it.error_code;
+                answer.aborted = aborted.collect();
                 answer.records = it.records.clone().unwrap_or_default();
             }
             Query::Offset(_) => {
                 let (_, all) = decode::<api::ListOffsetsResponse>(frame, 11)?;
                 let it = &all.topics[0].partitions[0];
-                (answer.code, answer.offset) = (it.error_code, it.offset);
-                (answer.timestamp, answer.epoch) = (it.timestamp, it.leader_epoch);
+                answer.code = it.error_code;
+                answer.offset = it.offset;
+                answer.timestamp = it.timestamp;
+                answer.epoch = it.leader_epoch;
             }
             Query::EndOfEpoch(_) => {
                 let (_, all) = decode::<api::OffsetForLeaderEpochResponse>(frame, 4)?;
                 let it = &all.topics[0].partitions[0];
-                (answer.code, answer.offset) = (it.error_code, it.end_offset);
+                answer.code = it.error_code;
+                answer.offset = it.end_offset;
                 answer.epoch = it.leader_epoch;
             }
             Query::DeleteBefore(_) => {
                 let (_, all) = decode::<api::DeleteRecordsResponse>(frame, 2)?;
                 let it = &all.topics[0].partitions[0];
-                (answer.code, answer.offset) = (it.error_code, it.low_watermark);
+                answer.code = it.error_code;
+                answer.offset = it.low_watermark;
             }
         }
         Ok(answer)

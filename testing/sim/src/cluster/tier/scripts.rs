@@ -189,7 +189,8 @@ fn many_cold_readers_stay_within_the_memory_budget_and_their_size_limits() {
     run.settle().unwrap();
     assert!(run.logs[0].bytes_from(0) > MEMORY_BYTES * 3 / 2);
     run.store.lock().delay_ms = 50..=100;
-    let (leader, end) = (run.logs[0].leader, run.logs[0].bounds.end);
+    let leader = run.logs[0].leader;
+    let end = run.logs[0].bounds.end;
     let mut peak_bytes = 0;
     // Each reader repeats its fetch until it gets records. Their indexes alone exceed the budget.
     let mut waiting = BTreeSet::from_iter((0..READERS).map(|reader| reader * end / READERS));
@@ -308,7 +309,8 @@ fn an_aborted_transaction_is_reported_without_reading_on_to_its_marker() {
     run.settle().unwrap();
     let first = run.logs[0].batch(0).unwrap();
     assert_eq!(first.outcome, Outcome::Aborted);
-    let (marker, objects) = (first.marker.unwrap(), run.objects());
+    let marker = first.marker.unwrap();
+    let objects = run.objects();
     assert!(objects.len() >= 8 && objects[7].offsets.start <= marker);
     run.take_downloads();
     assert_eq!(run.answer(Query::Fetch(from(0))).aborted.len(), 1);
@@ -468,7 +470,8 @@ fn a_copy_counts_only_once_a_majority_has_its_metadata() {
     let mut run = with_topic(Rules::default(), &[]);
     run.set_outage(Some(("", Fault::Fails)));
     run.write(0, 2_000);
-    let (leader, stays_down) = (run.leader_at(), Arc::new(()));
+    let leader = run.leader_at();
+    let stays_down = Arc::new(());
     for at in (0..3).filter(|at| *at != leader) {
         run.world.machines[at].kept_down = Arc::downgrade(&stays_down);
         run.world.crash(at, Crash::Process);

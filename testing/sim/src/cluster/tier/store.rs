@@ -117,7 +117,8 @@ impl Store {
         };
         let result = Arc::new(Mutex::new(None));
         for ms in effects {
-            let (apply, result) = (apply.clone(), Arc::clone(&result));
+            let apply = apply.clone();
+            let result = Arc::clone(&result);
             let effect = move |objects: &mut Objects| *result.lock() = Some(apply(objects));
             state.schedule(now + Duration::from_millis(ms), Box::new(effect));
         }
@@ -165,7 +166,8 @@ pub(super) fn within<'a>(objects: &'a Objects, folder: &str) -> Vec<(&'a str, &'
 
 impl ObjectStore for Store {
     fn get(&self, path: &str, range: Range<u64>, done: Completion<Option<Bytes>>) {
-        let (what, path) = (format!("get {path} {range:?}"), path.to_owned());
+        let what = format!("get {path} {range:?}");
+        let path = path.to_owned();
         self.submit(what, Vec::new(), done, move |objects| {
             let bytes = objects.get(&path)?;
             let clamp = |at: u64| bytes.len().min(at as usize);
@@ -174,14 +176,16 @@ impl ObjectStore for Store {
     }
 
     fn put(&self, path: &str, chunks: Vec<Bytes>, done: Completion<()>) {
-        let (path, bytes) = (path.to_owned(), Bytes::from(chunks.concat()));
+        let path = path.to_owned();
+        let bytes = Bytes::from(chunks.concat());
         self.submit(format!("put {path}"), chunks, done, move |objects| {
             objects.insert(path.clone(), bytes.clone());
         });
     }
 
     fn delete(&self, path: &str, done: Completion<()>) {
-        let (path, defect) = (path.to_owned(), self.defect);
+        let path = path.to_owned();
+        let defect = self.defect;
         let what = format!("delete {path}");
         self.submit(what, Vec::new(), done, move |objects| match defect {
             Some(Defect::ObjectsAreNotDeleted) => {}
@@ -197,7 +201,8 @@ impl ObjectStore for Store {
 
     fn list(&self, folder: &str, after: Option<(&str, usize)>, done: Completion<Vec<String>>) {
         let (after, limit) = after.unwrap_or(("", usize::MAX));
-        let (folder, after) = (folder.to_owned(), after.to_owned());
+        let folder = folder.to_owned();
+        let after = after.to_owned();
         let what = format!("list {folder} {after}");
         self.submit(what, Vec::new(), done, move |objects| {
             let paths = within(objects, &folder).into_iter();

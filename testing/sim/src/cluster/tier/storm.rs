@@ -55,7 +55,9 @@ impl Run {
         self.world.heal_faults();
         {
             let mut store = self.store.lock();
-            (store.delay_ms, store.fault_every, store.outage) = (1..=10, 0, None);
+            store.delay_ms = 1..=10;
+            store.fault_every = 0;
+            store.outage = None;
         }
         self.retire_writers()?;
         self.run_until("full ISRs", |run| run.world.is_in_sync())?;
@@ -116,14 +118,17 @@ impl Run {
         let requests = ["", "put", "put tier", "get", "list", "delete"][rng.random_range(0..6)];
         let fault = [Fault::Fails, Fault::Hangs, Fault::AppliesLate][rng.random_range(0..3)];
         store.outage = rng.random_ratio(1, 4).then_some((requests, fault));
-        let (delay_ms, every, outage) = (&store.delay_ms, store.fault_every, store.outage);
+        let delay_ms = &store.delay_ms;
+        let every = store.fault_every;
+        let outage = store.outage;
         let what = format!("the store takes {delay_ms:?} ms, fails 1 in {every}, {outage:?}");
         self.world.note(what);
     }
 
     /// Stops the follower of the unclean topic, and stops the leader when the follower returns.
     fn provoke_unclean_election(&mut self, overthrow: &mut Option<(Duration, BrokerId)>) {
-        let (world, leader) = (&mut self.world, self.logs[UNCLEAN].leader);
+        let world = &mut self.world;
+        let leader = self.logs[UNCLEAN].leader;
         let now = world.clock.elapsed();
         let off = Duration::from_millis(world.rng.random_range(500..4_000));
         let victim = if let Some((_, leader)) = overthrow.take_if(|(at, _)| now >= *at) {
@@ -155,7 +160,8 @@ impl Run {
     }
 
     fn send_any_query(&mut self) {
-        let (rng, now_ms) = (&mut self.world.rng, self.world.clock.wall_ms());
+        let rng = &mut self.world.rng;
+        let now_ms = self.world.clock.wall_ms();
         let at = rng.random_range(0..self.logs.len());
         let log = &self.logs[at];
         let bounds = log.bounds;

@@ -76,7 +76,8 @@ impl Writer {
     }
 
     fn start_over(&mut self) {
-        (self.steps, self.batch) = (vec![Step::Init], None);
+        self.steps = vec![Step::Init];
+        self.batch = None;
         if self.transactions.is_some() {
             self.steps.push(Step::Find);
         }
@@ -117,7 +118,8 @@ impl Writer {
         if self.logs.is_empty() {
             return;
         }
-        let (rng, mut count) = (&mut world.rng, 1);
+        let rng = &mut world.rng;
+        let mut count = 1;
         if let Some(transactions) = &self.transactions {
             let commits = rng.random_bool(transactions.commit_chance);
             self.steps.push(Step::End(commits));
@@ -132,7 +134,8 @@ impl Writer {
     fn send(&mut self, step: Step, world: &mut World, logs: &[Log]) -> Option<(Sent, LeaderEpoch)> {
         let id = self.transactions.as_ref();
         let id = id.map(|it| api::TransactionalId(StrBytes::from_static_str(it.id)));
-        let (any, mut epoch) = (world.victim(), LeaderEpoch::NONE);
+        let any = world.victim();
+        let mut epoch = LeaderEpoch::NONE;
         let any = world.machines[any].id;
         let (broker, frame) = match step {
             Step::Find => {
@@ -177,7 +180,8 @@ impl Writer {
 
     /// Builds a batch. Most records have the same key, so compaction leaves long gaps.
     fn build(&self, at: usize, world: &mut World) -> RecordBatch {
-        let ((id, epoch), rng) = (self.producer, &mut world.rng);
+        let (id, epoch) = self.producer;
+        let rng = &mut world.rng;
         let sequence = self.sequences.get(&at).copied().unwrap_or(0);
         let mut batch = BatchBuilder::new()
             .producer(ProducerId(id.0), epoch, sequence)
@@ -210,7 +214,8 @@ impl Writer {
             }
             Step::Write(at) => {
                 let (_, answer) = decode::<api::ProduceResponse>(frame, 12)?;
-                let (answer, log) = (&answer.responses[0].partition_responses[0], &mut logs[at]);
+                let answer = &answer.responses[0].partition_responses[0];
+                let log = &mut logs[at];
                 if let Some(batch) = self.batch.take_if(|_| answer.error_code == 0) {
                     *self.sequences.entry(at).or_default() += batch.header().record_count;
                     if epoch == log.epoch || !log.rules.is_unclean {
@@ -230,7 +235,8 @@ impl Writer {
             }
         };
         if code == 0 {
-            (self.producer, self.sequences) = (producer, BTreeMap::new());
+            self.producer = producer;
+            self.sequences = BTreeMap::new();
         }
         Ok(ErrorCode(code))
     }
