@@ -91,7 +91,7 @@ pub fn run(plan: &Plan) -> Result<()> {
 }
 
 /// The running brokers of one side (Ottla in one configuration, or Kafka) of the comparison.
-struct Turn<'a> {
+struct Run<'a> {
     side: Side,
     target: &'a Target,
     /// The duration of an open loop, which is a load that sends at a fixed rate.
@@ -106,8 +106,8 @@ impl Plan {
 
     /// Returns the runs to measure: the broker count, the side, and the rows that share those
     /// brokers.
-    fn turns(&self) -> Vec<(usize, Side, Vec<Shape>)> {
-        let mut turns = Vec::new();
+    fn runs(&self) -> Vec<(usize, Side, Vec<Shape>)> {
+        let mut runs = Vec::new();
         for brokers in [1, 3] {
             let mut shapes = Shape::all_with(brokers).to_vec();
             shapes.retain(|shape| self.rows.is_empty() || self.rows.contains(shape));
@@ -121,16 +121,16 @@ impl Plan {
                     && !shapes.is_empty()
             };
             let sides = Side::all_with(brokers).iter().filter(wanted);
-            turns.extend(sides.map(|side| (brokers, *side, shapes.clone())));
+            runs.extend(sides.map(|side| (brokers, *side, shapes.clone())));
         }
-        turns
+        runs
     }
 
     /// Measures all rows, saving the results after each. Returns the failures.
     fn measure(&self, places: &Places, rows: &mut Rows, out: &Path) -> Result<Vec<String>> {
-        let turns = self.turns();
+        let runs = self.runs();
         ensure!(
-            !turns.is_empty(),
+            !runs.is_empty(),
             "no row is left: `large` has one broker, and `memory` three"
         );
         process::allow_all_descriptors()?;
@@ -141,20 +141,20 @@ impl Plan {
             .transpose()?;
         let (began, mut failures) = (Instant::now(), Vec::new());
         let span = Duration::from_secs_f64(self.seconds);
-        for (brokers, side, shapes) in turns {
+        for (brokers, side, shapes) in runs {
             let name = format!("{}, brokers: {brokers}", side.name());
             let conditions = self.conditions(side, places)?;
             let peers = self.start(side, brokers, places).context(name.clone())?;
             let target = &Target::of_all(&peers, side.durability());
-            let turn = Turn { side, target, span };
-            let warmed = turn.warm_up(self.warm_up_of(side, brokers));
+            let run = Run { side, target, span };
+            let warmed = run.warm_up(self.warm_up_of(side, brokers));
             warmed.with_context(|| format!("{name}, warming up: {}", peers[0].log_tail()))?;
             for shape in shapes {
                 let (name, steal) = (
                     format!("{name}, partitions: {}", shape.name()),
                     Steal::begin(),
                 );
-                let figures = turn.measure(shape).inspect_err(|error| {
+                let figures = run.measure(shape).inspect_err(|error| {
                     eprintln!("FAILED: {error:#}\n{}", peers[0].log_tail());
                     failures.push(format!("{name} failed: {}", error.root_cause()));
                 });

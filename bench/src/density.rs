@@ -30,7 +30,7 @@ const SETTINGS: [&str; 1] = ["log.flush.offset.checkpoint.interval.ms=10000"];
 const MB: f64 = 1e6;
 
 /// One broker's run: its load and its figures.
-struct Turn<'a> {
+struct Run<'a> {
     load: &'a Load,
     peer: Peer,
     report: &'a mut Report,
@@ -39,32 +39,32 @@ struct Turn<'a> {
 }
 
 /// Runs the benchmark on one broker, and returns the stopped broker with its files.
-pub fn turn(load: &Load, kind: Kind, places: &Places, report: &mut Report) -> Result<Peer> {
-    let mut turn = Turn {
+pub fn run_once(load: &Load, kind: Kind, places: &Places, report: &mut Report) -> Result<Peer> {
+    let mut run = Run {
         load,
         peer: Peer::start_with(kind, places, &SETTINGS)?,
         report,
         written: 0,
     };
     std::thread::sleep(Duration::from_secs(2));
-    let base = turn.resident()?;
-    turn.add("resident before, MB", base);
-    turn.create()?;
-    turn.write()?;
-    turn.idle(base)?;
-    turn.clean_restart()?;
-    let records = turn.written as u64 * load.topics.partitions as u64;
+    let base = run.resident()?;
+    run.add("resident before, MB", base);
+    run.create()?;
+    run.write()?;
+    run.idle(base)?;
+    run.clean_restart()?;
+    let records = run.written as u64 * load.topics.partitions as u64;
     // All end offsets have been checked. Reading every partition would take Kafka another minute or
     // more.
     let step = if kind == Kind::Ottla { 1 } else { 10 };
     for topic in load.topics.names().into_iter().step_by(step) {
-        stored::check(&turn.peer.bootstrap, &topic, records)?;
+        stored::check(&run.peer.bootstrap, &topic, records)?;
     }
-    turn.peer.kill()?;
-    Ok(turn.peer)
+    run.peer.kill()?;
+    Ok(run.peer)
 }
 
-impl Turn<'_> {
+impl Run<'_> {
     fn add(&mut self, figure: &str, value: f64) {
         self.report.add(self.peer.kind, figure, value);
     }

@@ -63,7 +63,7 @@ pub fn run(plan: &Plan) -> Result<()> {
         ..plan.common.clone()
     };
     let is_chosen = |part| plan.parts.is_empty() || plan.parts.contains(&part);
-    common.in_turns(plan.runs, |_, places, report| {
+    common.run_alternately(plan.runs, |_, places, report| {
         if is_chosen(Part::Moves) {
             let span = Duration::from_secs(15).mul_f64(scale);
             Cluster::measure(places, |cluster| moves::measure(cluster, span, report))?;

@@ -17,7 +17,7 @@ const TOPIC: &str = "live";
 const CONNECTIONS: &str = "128";
 const SPAN: Duration = Duration::from_secs(5);
 /// Periods with and without scrapes alternate, so that both see the same background load.
-const TURNS: u32 = 5;
+const ROUNDS: u32 = 5;
 
 pub fn run(places: &Places, scrapes: u32) -> Result<Report> {
     let mut report = Report::default();
@@ -43,7 +43,7 @@ pub fn run(places: &Places, scrapes: u32) -> Result<Report> {
         let (figure, value) = line.split_once('\t').context(line.to_owned())?;
         report.add(Kind::Ottla, figure, value.parse()?);
     }
-    scrape(&peer, scrapes / TURNS, &mut report)?;
+    scrape(&peer, scrapes / ROUNDS, &mut report)?;
     peer.stop()?;
     Ok(report)
 }
@@ -155,7 +155,7 @@ fn produce(places: &Places, report: &mut Report) -> Result<()> {
     Ok(())
 }
 
-fn scrape(peer: &Peer, each_turn: u32, report: &mut Report) -> Result<()> {
+fn scrape(peer: &Peer, per_round: u32, report: &mut Report) -> Result<()> {
     peer.client()?.create_topic(TOPIC, 1, &[])?;
     let load = Load {
         bootstrap: peer.bootstrap.clone(),
@@ -173,15 +173,15 @@ fn scrape(peer: &Peer, each_turn: u32, report: &mut Report) -> Result<()> {
         ensure!(answer.starts_with(b"HTTP/1.0 200"));
         Ok(())
     };
-    for _ in 0..TURNS {
+    for _ in 0..ROUNDS {
         let paced = Paced::start(&load)?;
         std::thread::sleep(SPAN);
         let (alone, began) = (paced.finish()?, Instant::now());
-        let ((), beside) = Paced::during(&load, || (0..each_turn).try_for_each(once))?;
+        let ((), beside) = Paced::during(&load, || (0..per_round).try_for_each(once))?;
         let mut add = |figure: &str, value| report.add(Kind::Ottla, figure, value);
         add(
             "a scrape of 10,000 partitions, ms",
-            began.elapsed().as_secs_f64() * 1e3 / f64::from(each_turn),
+            began.elapsed().as_secs_f64() * 1e3 / f64::from(per_round),
         );
         for (name, quantile) in [("median", 0.5), ("99th percentile", 0.99)] {
             let [alone, beside] = [&alone, &beside].map(|latency| quantile_ms(latency, quantile));

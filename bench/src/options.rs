@@ -44,10 +44,10 @@ impl Common {
 
     /// Runs the brokers alternately and prints the figures. After a failed run, no further pair
     /// starts.
-    pub fn in_turns(
+    pub fn run_alternately(
         &self,
         pairs: u32,
-        turn: impl Fn(Kind, &Places, &mut Report) -> Result<()>,
+        run: impl Fn(Kind, &Places, &mut Report) -> Result<()>,
     ) -> Result<()> {
         let mut failures = Vec::new();
         self.print(|places| {
@@ -55,8 +55,8 @@ impl Common {
             for pair in 1..=pairs {
                 for kind in self.kinds() {
                     eprintln!("-- pair {pair}/{pairs}: {}", kind.name());
-                    if let Err(error) = turn(kind, places, &mut report) {
-                        failures.push(format!("turn {pair} of {} failed: {error:#}", kind.name()));
+                    if let Err(error) = run(kind, places, &mut report) {
+                        failures.push(format!("run {pair} of {} failed: {error:#}", kind.name()));
                     }
                 }
                 if !failures.is_empty() {
@@ -69,7 +69,7 @@ impl Common {
         Ok(())
     }
 
-    /// Like `in_turns`, for a load on one fresh broker with these settings.
+    /// Like `run_alternately`, for a load on one fresh broker with these settings.
     pub fn loading(
         &self,
         pairs: u32,
@@ -78,7 +78,7 @@ impl Common {
         load: impl Fn(&Target, &mut Report) -> Result<()>,
     ) -> Result<()> {
         self.say(durability);
-        self.in_turns(pairs, |kind, places, report| {
+        self.run_alternately(pairs, |kind, places, report| {
             let mut peer = Peer::start_with(kind, places, settings)?;
             load(&Target::of(&peer, durability), report).with_context(|| peer.log_tail())?;
             peer.stop().map(drop)

@@ -51,11 +51,11 @@ const RECORD_BYTES: usize = 100;
 const BATCH_BYTES: usize = 16_384;
 
 pub fn run(plan: &Plan) -> Result<()> {
-    let turn = |kind, places: &Places, report: &mut Report| turn(plan, kind, places, report);
-    plan.common.in_turns(1, turn)
+    let run = |kind, places: &Places, report: &mut Report| run_once(plan, kind, places, report);
+    plan.common.run_alternately(1, run)
 }
 
-fn turn(plan: &Plan, kind: Kind, places: &Places, report: &mut Report) -> Result<()> {
+fn run_once(plan: &Plan, kind: Kind, places: &Places, report: &mut Report) -> Result<()> {
     let mut peer = Peer::start(kind, places)?;
     peer.client()?.create_topic(TOPIC, 1, &[])?;
     let (batch, batch_records) = replay::batch(BATCH_BYTES, RECORD_BYTES)?;

@@ -33,10 +33,11 @@ const LOADS: [(&str, usize, usize, f64); 3] = [
 
 pub fn run(plan: &Plan) -> Result<()> {
     plan.common.say(plan.durability);
-    plan.common.in_turns(plan.pairs, |kind, places, report| {
-        let peers = start(kind, places, &[])?;
-        measure(plan, &Target::of_all(&peers, plan.durability), report)
-    })
+    plan.common
+        .run_alternately(plan.pairs, |kind, places, report| {
+            let peers = start(kind, places, &[])?;
+            measure(plan, &Target::of_all(&peers, plan.durability), report)
+        })
 }
 
 /// The ports of a broker, and lines of its configuration.

@@ -92,7 +92,7 @@ fn factor(text: &str) -> Result<f64> {
 }
 
 /// The parameters of one run of a scenario, and the report for its figures.
-struct Turn<'a> {
+struct Run<'a> {
     kind: Kind,
     places: &'a Places,
     durability: Durability,
@@ -108,7 +108,7 @@ struct Turn<'a> {
     ended: Option<Peer>,
 }
 
-impl Turn<'_> {
+impl Run<'_> {
     fn add(&mut self, figure: &str, value: f64) {
         self.report.add(self.kind, figure, value);
     }
@@ -128,11 +128,11 @@ impl Turn<'_> {
     }
 
     /// Runs small unmeasured loads, at least once and until the warm-up time has passed.
-    fn warm(&self, mut work: impl FnMut(&mut Turn<'_>) -> Result<()>) -> Result<()> {
+    fn warm(&self, mut work: impl FnMut(&mut Run<'_>) -> Result<()>) -> Result<()> {
         let began = Instant::now();
         loop {
             let (scale, report) = (self.scale / 4.0, Report::default());
-            work(&mut Turn {
+            work(&mut Run {
                 scale,
                 report,
                 ended: None,
@@ -161,10 +161,10 @@ struct Side {
 }
 
 impl Side {
-    fn turn(&mut self, plan: &Plan, scenario: &Scenario) -> Result<Report> {
+    fn run_once(&mut self, plan: &Plan, scenario: &Scenario) -> Result<Report> {
         let places = self.places.clone();
         let warm_up = u64::from(plan.warm_up) * u64::from(self.kind != Kind::Ottla);
-        let mut turn = Turn {
+        let mut run = Run {
             kind: self.kind,
             places: &places,
             durability: plan.durability_of(scenario),
@@ -177,27 +177,26 @@ impl Side {
         };
         let load = match scenario.work {
             Work::Starts(work) => {
-                work(&mut turn)?;
-                self.ended.extend(turn.ended);
-                return Ok(turn.report);
+                work(&mut run)?;
+                self.ended.extend(run.ended);
+                return Ok(run.report);
             }
             Work::Loads(_, load) => load,
         };
-        let mut target = self.target(plan, turn.durability)?;
-        let cleanly =
-            |turn: &mut Turn<'_>, target: &Target| target.cleaned_after(load(turn, target));
+        let mut target = self.target(plan, run.durability)?;
+        let cleanly = |run: &mut Run<'_>, target: &Target| target.cleaned_after(load(run, target));
         if self.warm_for != Some(scenario.id) {
             if self.warm_for.replace(scenario.id).is_none() {
-                turn.warm_up *= COLD_FACTOR;
+                run.warm_up *= COLD_FACTOR;
             }
             let scratch = target.scratch.take();
-            turn.warm(|turn| cleanly(turn, &target))?;
+            run.warm(|run| cleanly(run, &target))?;
             target.scratch = scratch;
             target.settle()?;
         }
-        cleanly(&mut turn, &target)?;
+        cleanly(&mut run, &target)?;
         target.settle()?;
-        Ok(turn.report)
+        Ok(run.report)
     }
 
     fn target(&mut self, plan: &Plan, durability: Durability) -> Result<Target> {
@@ -344,9 +343,9 @@ impl Plan {
             for place in 0..sides.len() {
                 let column = (pair + place) % sides.len();
                 let (side, began) = (&mut sides[column], Instant::now());
-                let name = format!("turn {} of {}", pair + 1, side.name);
+                let name = format!("run {} of {}", pair + 1, side.name);
                 eprint!("-- {}, {name}: ", scenario.id);
-                match side.turn(self, scenario) {
+                match side.run_once(self, scenario) {
                     Ok(report) => measured.add(column, pair, &report),
                     Err(error) => {
                         let said = side.shared.take().map(|peer| peer.log_tail());

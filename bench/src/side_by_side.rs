@@ -62,13 +62,14 @@ const BATCHES: [(&str, usize); 2] = [("16 KB", 16_384), ("1 MB", 1_000_000)];
 
 pub fn run(plan: &Plan) -> Result<()> {
     plan.common.say(plan.durability);
-    plan.common.in_turns(plan.pairs, |kind, places, report| {
-        turn(plan, kind, places, report)?;
-        match kind {
-            Kind::Ottla => walk(report),
-            Kind::ApacheKafka => Ok(()),
-        }
-    })
+    plan.common
+        .run_alternately(plan.pairs, |kind, places, report| {
+            run_once(plan, kind, places, report)?;
+            match kind {
+                Kind::Ottla => walk(report),
+                Kind::ApacheKafka => Ok(()),
+            }
+        })
 }
 
 /// Measures the cost of iterating over a batch's records alone, with the broker's code in this
@@ -102,7 +103,7 @@ fn walk(report: &mut Report) -> Result<()> {
 }
 
 /// One broker's run: start, idle figures, warm-up, all rows, and stop.
-fn turn(plan: &Plan, kind: Kind, places: &Places, report: &mut Report) -> Result<()> {
+fn run_once(plan: &Plan, kind: Kind, places: &Places, report: &mut Report) -> Result<()> {
     let mut peer = Peer::start(kind, places)?;
     report.add(
         kind,

@@ -40,7 +40,7 @@ const READERS: usize = 4;
 /// The producer runs alternately alone and with the readers, so that both cases see the same
 /// machine conditions.
 const ROUNDS: usize = 9;
-const TURN: Duration = Duration::from_secs(3);
+const SAMPLE_SPAN: Duration = Duration::from_secs(3);
 /// The time for the readers to start, or for the broker to notice that they have gone.
 const SETTLE: Duration = Duration::from_secs(4);
 
@@ -320,7 +320,7 @@ impl Run {
         };
         let both = |settle| {
             p99_ms(LIVE[0], settle)?;
-            Ok([p99_ms(LIVE[0], TURN)?, p99_ms(LIVE[1], TURN)?])
+            Ok([p99_ms(LIVE[0], SAMPLE_SPAN)?, p99_ms(LIVE[1], SAMPLE_SPAN)?])
         };
         for round in 1..=ROUNDS {
             let (steal, alone) = (Steal::begin(), both(SETTLE)?);

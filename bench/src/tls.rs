@@ -42,17 +42,18 @@ pub fn run(plan: &Plan) -> Result<()> {
         tls: Some(settings.with_files(|path| Err(path.to_owned()))?.client()?),
         ..Access::default()
     };
-    plan.common.in_turns(plan.pairs, |kind, places, report| {
-        let secure = Way {
-            name: " over TLS",
-            address: format!("127.0.0.1:{}", free_port()?),
-            access: access.clone(),
-        };
-        let mut peer = start(places, kind, &secure.address, &store)?;
-        both_sizes(plan, &peer, &Way::plain(&peer), report)?;
-        both_sizes(plan, &peer, &secure, report)?;
-        peer.stop().map(drop)
-    })
+    plan.common
+        .run_alternately(plan.pairs, |kind, places, report| {
+            let secure = Way {
+                name: " over TLS",
+                address: format!("127.0.0.1:{}", free_port()?),
+                access: access.clone(),
+            };
+            let mut peer = start(places, kind, &secure.address, &store)?;
+            both_sizes(plan, &peer, &Way::plain(&peer), report)?;
+            both_sizes(plan, &peer, &secure, report)?;
+            peer.stop().map(drop)
+        })
 }
 
 /// Generates a private key and its self-signed certificate, in PEM format.

@@ -45,7 +45,7 @@ fn scenarios(folder: &Path, words: &str, succeeds: bool) -> (String, String) {
 }
 
 #[test]
-fn a_failed_turn_is_named_and_takes_no_other_figures_with_it() {
+fn a_failed_run_is_named_and_takes_no_other_figures_with_it() {
     let folder = tempfile::tempdir().unwrap();
     let (_, earlier) = scenarios(folder.path(), "S13 --only ottla", true);
     // This limit is too small for the requests of S2b.
@@ -56,7 +56,7 @@ fn a_failed_turn_is_named_and_takes_no_other_figures_with_it() {
         .unwrap();
     let words = format!("S2b S3 S13 --bootstrap {}", peer.bootstrap);
     let (said, page) = scenarios(folder.path(), &words, false);
-    assert!(said.contains("Error: S2b: turn 1 of"), "{said}");
+    assert!(said.contains("Error: S2b: run 1 of"), "{said}");
     assert!(said.contains("S13 is left out: it must start"), "{said}");
     assert!(page.contains("failed: produce: error 10**"), "{page}");
     assert!(page.contains("| acks=all: end to end p99, ms |"), "{page}");

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::Turn;
+use super::Run;
 use super::rows::{Bare, Figures, OpenLoop, Peak, RATES, Shape, Side};
 use crate::gauge::{Gauge, Usage};
 use crate::paced::quantile_ms;
@@ -60,7 +60,7 @@ fn peak_of(bytes: u64, batch_bytes: Option<usize>, used: Usage) -> Peak {
     }
 }
 
-impl Turn<'_> {
+impl Run<'_> {
     /// Runs short unmeasured loads, at least once and until `time` has passed.
     pub(super) fn warm_up(&self, time: Duration) -> Result<()> {
         let (began, span) = (Instant::now(), self.span / 3);

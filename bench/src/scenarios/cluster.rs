@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use std::time::Duration;
 
-use super::Turn;
+use super::Run;
 use crate::paced::quantile_ms;
 use crate::peer::Peer;
 use crate::replicas;
@@ -14,41 +14,41 @@ use crate::traffic::{self, Load};
 const PARTITIONS: i32 = 12;
 pub(super) const RATE: f64 = 5000.0;
 
-pub(super) fn replicated(turn: &mut Turn<'_>) -> Result<()> {
-    let mut peers = replicas::start(turn.kind, turn.places, &[])?;
-    let target = Target::of_all(&peers, turn.durability);
-    let steady = |turn: &mut Turn<'_>| {
+pub(super) fn replicated(run: &mut Run<'_>) -> Result<()> {
+    let mut peers = replicas::start(run.kind, run.places, &[])?;
+    let target = Target::of_all(&peers, run.durability);
+    let steady = |run: &mut Run<'_>| {
         let load = Load {
             partitions: PARTITIONS,
-            records: turn.amount(2e6),
+            records: run.amount(2e6),
             settings: &[("acks", "all")],
             ..Load::PLAIN
         };
         let done = traffic::run(&target, &load)?;
-        turn.moved(
+        run.moved(
             "peak",
             load.bytes(),
             done.used.seconds,
             done.used.cpu_seconds,
         );
         target.clean()?;
-        open_loop(turn, &target, "", RATE, turn.span(60.0))
+        open_loop(run, &target, "", RATE, run.span(60.0))
     };
-    turn.warm_up *= super::COLD_FACTOR;
-    turn.warm(steady)?;
+    run.warm_up *= super::COLD_FACTOR;
+    run.warm(steady)?;
     target.settle()?;
-    steady(turn)?;
+    steady(run)?;
     let mut waits = Vec::new();
-    for kill in 0..turn.amount(30.0) as usize {
+    for kill in 0..run.amount(30.0) as usize {
         if kill > 0 {
             peers[2].start_again()?;
         }
         // Kill each broker in turn, and do not bootstrap from the one that has just restarted.
         peers.rotate_left(1);
-        waits.push(failover(turn, &mut peers)?);
+        waits.push(failover(run, &mut peers)?);
     }
-    turn.add("failover, ms: median", median(&waits).unwrap_or(f64::NAN));
-    turn.add(
+    run.add("failover, ms: median", median(&waits).unwrap_or(f64::NAN));
+    run.add(
         "failover, ms: longest",
         waits.into_iter().fold(0.0, f64::max),
     );
@@ -57,7 +57,7 @@ pub(super) fn replicated(turn: &mut Turn<'_>) -> Result<()> {
 
 /// Runs an open loop. The names of its figures start with `prefix`.
 pub(super) fn open_loop(
-    turn: &mut Turn<'_>,
+    run: &mut Run<'_>,
     target: &Target,
     prefix: &str,
     rate: f64,
@@ -72,7 +72,7 @@ pub(super) fn open_loop(
         };
         let done = traffic::run(target, &load)?;
         let mut add = |row: &str, late_us| {
-            turn.latency(&format!("{prefix}{row}"), late_us, &[50.0, 95.0, 99.0])
+            run.latency(&format!("{prefix}{row}"), late_us, &[50.0, 95.0, 99.0])
         };
         add(&format!("acks={acks}: produce"), &done.produce_us);
         match load.lag {
@@ -85,8 +85,8 @@ pub(super) fn open_loop(
 }
 
 /// Kills the last broker under load, and returns the highest record latency in milliseconds.
-fn failover(turn: &Turn<'_>, peers: &mut [Peer]) -> Result<f64> {
-    let mut target = Target::of_all(peers, turn.durability);
+fn failover(run: &Run<'_>, peers: &mut [Peer]) -> Result<f64> {
+    let mut target = Target::of_all(peers, run.durability);
     target.pids.clear();
     let topic = target.topic(PARTITIONS, &[])?;
     let leads = target

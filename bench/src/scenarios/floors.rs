@@ -7,7 +7,7 @@ use super::sized::{self, resident_megabytes};
 use super::table::Limit::{self, AtLeast, AtMost};
 use super::table::Work::{Loads, Starts};
 use super::table::{Book, Needs, Scenario, Syncs};
-use super::{Choice, Turn, cluster, records};
+use super::{Choice, Run, cluster, records};
 use crate::peer::{Kind, Peer};
 use crate::target::{Durability, Target};
 use crate::traffic::{self, Load};
@@ -141,7 +141,7 @@ const DEFAULTS: &[(&str, &str)] = &[
     ("max.in.flight", "1000000"),
 ];
 
-fn throughput(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
+fn throughput(run: &mut Run<'_>, target: &Target) -> Result<()> {
     for (row, partitions, record_bytes, records) in [
         ("one partition, 100 B", 1, 100, 3e6),
         ("16 partitions, 100 B", 16, 100, 5e6),
@@ -150,16 +150,16 @@ fn throughput(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
         let load = Load {
             partitions,
             record_bytes,
-            records: turn.amount(records),
+            records: run.amount(records),
             settings: DEFAULTS,
             ..Load::PLAIN
         };
         let done = traffic::run(target, &load)?;
-        turn.add(
+        run.add(
             &format!("{row}: records/s"),
             load.records as f64 / done.used.seconds,
         );
-        turn.moved(row, load.bytes(), done.used.seconds, done.used.cpu_seconds);
+        run.moved(row, load.bytes(), done.used.seconds, done.used.cpu_seconds);
     }
     let small = replay::Load {
         topic: target.topic(16, &[])?,
@@ -167,30 +167,30 @@ fn throughput(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
         connections: 16,
         record_bytes: 100,
         acks: -1,
-        ..target.replay(16_384, turn.amount(1e9))?
+        ..target.replay(16_384, run.amount(1e9))?
     };
     let done = replay::run(&small)?;
     stored::check(&target.bootstrap, &small.topic, done.records)?;
     let rate = done.records as f64 / done.elapsed.as_secs_f64();
-    turn.add("16 partitions, 100 B, encoded once: records/s", rate);
-    let fill = target.replay(16_384, turn.amount(1e9))?;
+    run.add("16 partitions, 100 B, encoded once: records/s", rate);
+    let fill = target.replay(16_384, run.amount(1e9))?;
     let written = replay::run(&fill)?.records;
     let row = "consume one partition, 1 KB";
-    records::consume(turn, target, row, &fill.topic, written).map(drop)
+    records::consume(run, target, row, &fill.topic, written).map(drop)
 }
 
-fn group(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
-    let members = turn.count(100);
+fn group(run: &mut Run<'_>, target: &Target) -> Result<()> {
+    let members = run.count(100);
     let load = Load {
         partitions: members as i32,
-        records: turn.amount(1e4),
+        records: run.amount(1e4),
         ..Load::PLAIN
     };
     let topic = target.topic(load.partitions, &[])?;
     let group = real_client::Group::join(&target.bootstrap, &target.group(), &topic, members)?;
     traffic::run_on(target, &topic, &load, || Ok(()))?;
     let read = group.read(load.all_records())?;
-    turn.add(
+    run.add(
         "consumers that got records",
         read.iter().filter(|records| **records > 0).count() as f64,
     );
@@ -202,61 +202,61 @@ fn group(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
     )
 }
 
-fn sustained(turn: &mut Turn<'_>) -> Result<()> {
-    let peer = Peer::start(turn.kind, turn.places)?;
-    let target = Target::of(&peer, turn.durability);
+fn sustained(run: &mut Run<'_>) -> Result<()> {
+    let peer = Peer::start(run.kind, run.places)?;
+    let target = Target::of(&peer, run.durability);
     let topic = target.topic(1, &[("retention.bytes", "1000000000")])?;
     let load = Load {
         expires: true,
         settings: DEFAULTS,
-        ..Load::paced(11_000.0, turn.sustain)
+        ..Load::paced(11_000.0, run.sustain)
     };
     let done = traffic::run_on(&target, &topic, &load, || Ok(()))?;
-    turn.add("lasted, s", done.used.seconds);
-    turn.moved(
+    run.add("lasted, s", done.used.seconds);
+    run.moved(
         "written and read",
         load.bytes(),
         done.used.seconds,
         done.used.cpu_seconds,
     );
-    turn.add(
+    run.add(
         "CPU, % of a core",
         done.used.cpu_seconds * 100.0 / done.used.seconds,
     );
-    turn.latency("end to end", &done.end_to_end_us, &[50.0, 99.0]);
-    turn.add("resident in the end, MB", resident_megabytes(&peer)?);
+    run.latency("end to end", &done.end_to_end_us, &[50.0, 99.0]);
+    run.add("resident in the end, MB", resident_megabytes(&peer)?);
     Ok(())
 }
 
-fn footprint(turn: &mut Turn<'_>) -> Result<()> {
-    let peer = Peer::start(turn.kind, turn.places)?;
-    let target = Target::of(&peer, turn.durability);
+fn footprint(run: &mut Run<'_>) -> Result<()> {
+    let peer = Peer::start(run.kind, run.places)?;
+    let target = Target::of(&peer, run.durability);
     let fill = replay::Load {
         in_flight: 64,
-        ..target.replay(16_384, turn.amount(1e9))?
+        ..target.replay(16_384, run.amount(1e9))?
     };
     let first = replay::run(&fill)?;
-    let rest = turn.span(3.0);
-    turn.add("idle: CPU, % of a core", target.idle_percent(rest)?);
+    let rest = run.span(3.0);
+    run.add("idle: CPU, % of a core", target.idle_percent(rest)?);
     let base = resident_megabytes(&peer)?;
-    turn.add("resident with the first GB, MB", base);
+    run.add("resident with the first GB, MB", base);
     let more = replay::run(&replay::Load {
-        total_bytes: turn.amount(4e9),
+        total_bytes: run.amount(4e9),
         ..fill.clone()
     })?;
     std::thread::sleep(rest);
     let growth = resident_megabytes(&peer)? - base;
-    turn.add("for each further GB, MB", growth * 1e9 / more.bytes as f64);
+    run.add("for each further GB, MB", growth * 1e9 / more.bytes as f64);
     stored::check(&peer.bootstrap, &fill.topic, first.records + more.records)
 }
 
-fn latency(turn: &mut Turn<'_>) -> Result<()> {
-    let peers = replicas::start(turn.kind, turn.places, &[])?;
-    let target = Target::of_all(&peers, turn.durability);
-    cluster::open_loop(turn, &target, "", 1000.0, turn.span(10.0))?;
-    cluster::open_loop(turn, &target, "at 5,000: ", cluster::RATE, turn.span(10.0))
+fn latency(run: &mut Run<'_>) -> Result<()> {
+    let peers = replicas::start(run.kind, run.places, &[])?;
+    let target = Target::of_all(&peers, run.durability);
+    cluster::open_loop(run, &target, "", 1000.0, run.span(10.0))?;
+    cluster::open_loop(run, &target, "at 5,000: ", cluster::RATE, run.span(10.0))
 }
 
-fn partitions(turn: &mut Turn<'_>) -> Result<()> {
-    sized::partitions(turn, 1000, 10, turn.span(20.0), turn.span(10.0))
+fn partitions(run: &mut Run<'_>) -> Result<()> {
+    sized::partitions(run, 1000, 10, run.span(20.0), run.span(10.0))
 }

@@ -6,13 +6,13 @@ use ottla_protocol::batch::Compression;
 use std::path::Path;
 use std::time::Instant;
 
-use super::Turn;
+use super::Run;
 use crate::paced::quantile_ms;
 use crate::target::Target;
 use crate::traffic::{self, Load};
 use crate::{control, drain, real_client, replay, stored};
 
-impl Turn<'_> {
+impl Run<'_> {
     /// Reports the CPU cost and the rate of moving `bytes` bytes, and returns the cost.
     pub(super) fn moved(&mut self, row: &str, bytes: u64, seconds: f64, cpu_seconds: f64) -> f64 {
         let cost = cpu_seconds * 1e9 / bytes as f64;
@@ -46,30 +46,30 @@ impl Turn<'_> {
     }
 }
 
-pub(super) fn one_partition(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
+pub(super) fn one_partition(run: &mut Run<'_>, target: &Target) -> Result<()> {
     for (row, record_bytes, batch_bytes) in [
         ("1 KB in batches of 16 KB", 1000, 16_384),
         ("1 KB in batches of 1 MB", 1000, 1_000_000),
         ("100 B in batches of 16 KB", 100, 16_384),
     ] {
         let load = Load {
-            records: turn.amount(2e9 / record_bytes as f64),
+            records: run.amount(2e9 / record_bytes as f64),
             record_bytes,
             settings: &[("batch.size", &batch_bytes.to_string())],
             ..Load::PLAIN
         };
         let done = traffic::run(target, &load)?;
-        let cost = turn.moved(row, load.bytes(), done.used.seconds, done.used.cpu_seconds);
+        let cost = run.moved(row, load.bytes(), done.used.seconds, done.used.cpu_seconds);
         if record_bytes == 1000 {
             let bare = |folder: &Path| control::produce(folder, batch_bytes, load.bytes());
-            turn.control(target, row, cost, bare)?;
+            run.control(target, row, cost, bare)?;
         }
     }
     Ok(())
 }
 
-pub(super) fn many_partitions(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
-    let segment_bytes = turn.amount(64e6).clamp(1 << 20, 1 << 30).to_string();
+pub(super) fn many_partitions(run: &mut Run<'_>, target: &Target) -> Result<()> {
+    let segment_bytes = run.amount(64e6).clamp(1 << 20, 1 << 30).to_string();
     let retention = [("segment.bytes", &*segment_bytes), ("retention.bytes", "1")];
     for (row, records, settings) in [
         ("all kept", 2e7, &[][..]),
@@ -78,7 +78,7 @@ pub(super) fn many_partitions(turn: &mut Turn<'_>, target: &Target) -> Result<()
         let load = Load {
             partitions: 64,
             producers: 8,
-            records: turn.amount(records),
+            records: run.amount(records),
             record_bytes: 100,
             keyed: true,
             expires: !settings.is_empty(),
@@ -92,7 +92,7 @@ pub(super) fn many_partitions(turn: &mut Turn<'_>, target: &Target) -> Result<()
         let topic = target.topic(load.partitions, settings)?;
         let done = traffic::run_on(target, &topic, &load, || Ok(()))?;
         let (records, stored) = (load.records as f64, done.stored);
-        let mut add = |figure: &str, value| turn.add(&format!("{row}: {figure}"), value);
+        let mut add = |figure: &str, value| run.add(&format!("{row}: {figure}"), value);
         add(
             "CPU-s per million records",
             done.used.cpu_seconds * 1e6 / records,
@@ -106,35 +106,35 @@ pub(super) fn many_partitions(turn: &mut Turn<'_>, target: &Target) -> Result<()
     Ok(())
 }
 
-fn replayed(turn: &mut Turn<'_>, target: &Target, row: &str, load: &replay::Load) -> Result<()> {
+fn replayed(run: &mut Run<'_>, target: &Target, row: &str, load: &replay::Load) -> Result<()> {
     let (done, cpu) = target.writing(load.total_bytes, || target.cpu_of(|| replay::run(load)))?;
-    turn.moved(row, done.bytes, done.elapsed.as_secs_f64(), cpu);
+    run.moved(row, done.bytes, done.elapsed.as_secs_f64(), cpu);
     stored::check(&target.bootstrap, &load.topic, done.records)
 }
 
-pub(super) fn large_requests(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
+pub(super) fn large_requests(run: &mut Run<'_>, target: &Target) -> Result<()> {
     let topic = target.topic(8, &[])?;
     let load = replay::Load {
         connections: 8,
         partitions: 8,
-        ..replay::Load::new(&target.bootstrap, &topic, 1_000_000, turn.amount(4e9))
+        ..replay::Load::new(&target.bootstrap, &topic, 1_000_000, run.amount(4e9))
     };
-    replayed(turn, target, "produce", &load)
+    replayed(run, target, "produce", &load)
 }
 
-pub(super) fn latency(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
+pub(super) fn latency(run: &mut Run<'_>, target: &Target) -> Result<()> {
     for acks in ["1", "all"] {
         let load = Load {
             partitions: 4,
             settings: &[("linger.ms", "0"), ("acks", acks)],
-            ..Load::paced(10_000.0, turn.span(60.0))
+            ..Load::paced(10_000.0, run.span(60.0))
         };
         let done = traffic::run(target, &load)?;
         for (way, late_us) in [
             ("produce", done.produce_us),
             ("end to end", done.end_to_end_us),
         ] {
-            turn.latency(
+            run.latency(
                 &format!("acks={acks}: {way}"),
                 &late_us,
                 &[50.0, 99.0, 99.9],
@@ -146,7 +146,7 @@ pub(super) fn latency(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
 
 /// Reads a topic of one partition with librdkafka, and returns the broker's CPU-seconds per GB.
 pub(super) fn consume(
-    turn: &mut Turn<'_>,
+    run: &mut Run<'_>,
     target: &Target,
     row: &str,
     topic: &str,
@@ -165,16 +165,16 @@ pub(super) fn consume(
     };
     let ((), cpu) = target.cpu_of(|| real_client::consume(&target.bootstrap, topic, 1, visit))?;
     stored::agree(&target.bootstrap, topic, records, read)?;
-    Ok(turn.moved(row, bytes, seconds, cpu))
+    Ok(run.moved(row, bytes, seconds, cpu))
 }
 
-pub(super) fn warm_read(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
-    let load = target.replay(1_000_000, turn.amount(4e9))?;
+pub(super) fn warm_read(run: &mut Run<'_>, target: &Target) -> Result<()> {
+    let load = target.replay(1_000_000, run.amount(4e9))?;
     let written = replay::run(&load)?;
     // Read the topic once first, so that it is cached regardless of how it was written.
     stored::check(&target.bootstrap, &load.topic, written.records)?;
     target.settle()?;
-    let cost = consume(turn, target, "librdkafka", &load.topic, written.records)?;
+    let cost = consume(run, target, "librdkafka", &load.topic, written.records)?;
     let all = drain::Load::of(&load, &written)?;
     let (read, cpu) = target.cpu_of(|| drain::run(&all))?;
     stored::agree(
@@ -183,42 +183,42 @@ pub(super) fn warm_read(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
         written.records,
         read.records,
     )?;
-    turn.moved("drain", read.bytes, read.elapsed.as_secs_f64(), cpu);
-    turn.control(target, "librdkafka", cost, |folder| {
+    run.moved("drain", read.bytes, read.elapsed.as_secs_f64(), cpu);
+    run.control(target, "librdkafka", cost, |folder| {
         control::fetch(folder, read.bytes)
     })
 }
 
-pub(super) fn fan_out_load(turn: &Turn<'_>) -> Load<'static> {
+pub(super) fn fan_out_load(run: &Run<'_>) -> Load<'static> {
     Load {
         consumers: 20,
-        ..Load::paced(20_000.0, turn.span(60.0))
+        ..Load::paced(20_000.0, run.span(60.0))
     }
 }
 
-pub(super) fn fan_out(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
-    let load = fan_out_load(turn);
+pub(super) fn fan_out(run: &mut Run<'_>, target: &Target) -> Result<()> {
+    let load = fan_out_load(run);
     let done = traffic::run(target, &load)?;
     let delivered = load.bytes() * load.consumers as u64;
-    turn.moved(
+    run.moved(
         "delivered",
         delivered,
         done.used.seconds,
         done.used.cpu_seconds,
     );
-    turn.add(
+    run.add(
         "CPU, % of a core",
         done.used.cpu_seconds * 100.0 / done.used.seconds,
     );
-    turn.latency("end to end", &done.end_to_end_us, &[50.0, 99.0]);
+    run.latency("end to end", &done.end_to_end_us, &[50.0, 99.0]);
     Ok(())
 }
 
-pub(super) fn compressed(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
+pub(super) fn compressed(run: &mut Run<'_>, target: &Target) -> Result<()> {
     for codec in [Compression::Lz4, Compression::Zstd] {
         let name = codec.name();
         let load = Load {
-            records: turn.amount(1e6),
+            records: run.amount(1e6),
             json: true,
             settings: &[("compression.type", name)],
             ..Load::PLAIN
@@ -226,18 +226,18 @@ pub(super) fn compressed(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
         let topic = target.topic(1, &[])?;
         let done = traffic::run_on(target, &topic, &load, || Ok(()))?;
         let (produce, read) = (format!("{name}, produce"), format!("{name}, consume"));
-        let cost = turn.moved(
+        let cost = run.moved(
             &produce,
             load.bytes(),
             done.used.seconds,
             done.used.cpu_seconds,
-        ) + consume(turn, target, &read, &topic, load.all_records())?;
-        turn.add(&format!("{name}, both: CPU-s/GB"), cost);
+        ) + consume(run, target, &read, &topic, load.all_records())?;
+        run.add(&format!("{name}, both: CPU-s/GB"), cost);
         let unknown = replay::Load {
             codec,
             ..target.replay(16_384, load.bytes())?
         };
-        replayed(turn, target, &format!("{name}, unknown producer"), &unknown)?;
+        replayed(run, target, &format!("{name}, unknown producer"), &unknown)?;
     }
     Ok(())
 }

@@ -85,7 +85,7 @@ impl Measured {
         })
     }
 
-    pub(super) fn add(&mut self, side: usize, turn: usize, report: &Report) {
+    pub(super) fn add(&mut self, side: usize, run: usize, report: &Report) {
         for line in report.lines() {
             let value = line.kafka.unwrap_or(line.ottla);
             let known = self.figures.iter().position(|one| one.name == line.figure);
@@ -97,7 +97,7 @@ impl Measured {
                 });
                 self.figures.len() - 1
             });
-            self.figures[index].samples[side][turn] = value.is_finite().then_some(value);
+            self.figures[index].samples[side][run] = value.is_finite().then_some(value);
         }
     }
 

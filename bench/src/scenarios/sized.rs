@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use std::collections::HashMap;
 use std::time::Duration;
 
-use super::{Turn, records};
+use super::{Run, records};
 use crate::groups::{Crowd, Rebalance};
 use crate::member::Wish;
 use crate::peer::{Kind, Peer};
@@ -17,9 +17,9 @@ use crate::{
 
 const WAVES: usize = 5;
 
-pub(super) fn synced(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
-    let span = turn.span(60.0);
-    fsync::measure(target, 50, 4, span.as_secs_f64(), &mut turn.report)?;
+pub(super) fn synced(run: &mut Run<'_>, target: &Target) -> Result<()> {
+    let span = run.span(60.0);
+    fsync::measure(target, 50, 4, span.as_secs_f64(), &mut run.report)?;
     let load = Load {
         partitions: 4,
         producers: 50,
@@ -27,26 +27,26 @@ pub(super) fn synced(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
         ..Load::paced(10_000.0, span)
     };
     let done = traffic::run(target, &load)?;
-    turn.latency("open loop: produce", &done.produce_us, &[50.0, 99.0]);
-    turn.latency("open loop: end to end", &done.end_to_end_us, &[99.0]);
+    run.latency("open loop: produce", &done.produce_us, &[50.0, 99.0]);
+    run.latency("open loop: end to end", &done.end_to_end_us, &[99.0]);
     Ok(())
 }
 
-pub(super) fn cold_read(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
-    let alone = turn.span(10.0);
-    cold::measure(target, turn.amount(8e9), 20e6, alone, &mut turn.report)
+pub(super) fn cold_read(run: &mut Run<'_>, target: &Target) -> Result<()> {
+    let alone = run.span(10.0);
+    cold::measure(target, run.amount(8e9), 20e6, alone, &mut run.report)
 }
 
-pub(super) fn dense(turn: &mut Turn<'_>) -> Result<()> {
-    let settle = Duration::from_secs(turn.count(45) as u64);
-    let idle = turn
+pub(super) fn dense(run: &mut Run<'_>) -> Result<()> {
+    let settle = Duration::from_secs(run.count(45) as u64);
+    let idle = run
         .span(60.0)
-        .max(Duration::from_secs(turn.count(20) as u64));
-    partitions(turn, 100, 100, settle, idle)
+        .max(Duration::from_secs(run.count(20) as u64));
+    partitions(run, 100, 100, settle, idle)
 }
 
 pub(super) fn partitions(
-    turn: &mut Turn<'_>,
+    run: &mut Run<'_>,
     topics: usize,
     partitions: i32,
     settle: Duration,
@@ -54,36 +54,36 @@ pub(super) fn partitions(
 ) -> Result<()> {
     let topics = Topics {
         name: "many".to_owned(),
-        topics: turn.count(topics) as i32,
+        topics: run.count(topics) as i32,
         partitions,
     };
-    turn.add("topics", topics.topics.into());
-    turn.add("partitions", (topics.topics * partitions).into());
+    run.add("topics", topics.topics.into());
+    run.add("partitions", (topics.topics * partitions).into());
     let load = density::Load {
         topics,
         rounds: 2,
         settle,
         idle,
-        durability: turn.durability,
+        durability: run.durability,
     };
-    turn.ended = Some(density::turn(
+    run.ended = Some(density::run_once(
         &load,
-        turn.kind,
-        turn.places,
-        &mut turn.report,
+        run.kind,
+        run.places,
+        &mut run.report,
     )?);
     Ok(())
 }
 
-pub(super) fn large_group(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
-    let members = turn.count(1000).max(10);
+pub(super) fn large_group(run: &mut Run<'_>, target: &Target) -> Result<()> {
+    let members = run.count(1000).max(10);
     let topic = target.topic(members as i32, &[])?;
     let wave = members.div_ceil(10 * WAVES);
-    let warming = turn.warming;
+    let warming = run.warming;
     for protocol in ["classic", "consumer"] {
         let mut crowd = Crowd::connect(target, &topic, members as i32, members + wave * WAVES)?;
         crowd.membership.classic = protocol == "classic";
-        let mut add = |figure: &str, value| turn.add(&format!("{protocol}: {figure}"), value);
+        let mut add = |figure: &str, value| run.add(&format!("{protocol}: {figure}"), value);
         let ((), cpu) = target.cpu_of(|| {
             // The first member, with its short session timeout, is the one that dies.
             let usual = std::mem::replace(&mut crowd.membership.session_timeout_ms, 6000);
@@ -114,34 +114,28 @@ pub(super) fn large_group(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
     if target.kind == Kind::Ottla {
         let mut crowd = Crowd::connect(target, &topic, members as i32, 5 * members)?;
         let seconds = crowd.join(5 * members).stable()?.seconds;
-        turn.add("classic: five times as many join, s", seconds);
+        run.add("classic: five times as many join, s", seconds);
         crowd.disperse()?;
     }
     Ok(())
 }
 
-pub(super) fn offset_commits(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
-    let groups = turn.count(200);
+pub(super) fn offset_commits(run: &mut Run<'_>, target: &Target) -> Result<()> {
+    let groups = run.count(200);
     let mut load = commits::Load::prepare(target, groups)?;
     load.partitions = 10;
     let rate = load.warm_up(50 * groups as u64)?;
-    load.commits = turn.amount(30.0 * rate);
-    commits::measure(target, &load, &mut turn.report)
+    load.commits = run.amount(30.0 * rate);
+    commits::measure(target, &load, &mut run.report)
 }
 
-pub(super) fn transact(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
-    transactions::measure(
-        target,
-        8,
-        turn.span(30.0),
-        turn.count(1000),
-        &mut turn.report,
-    )
+pub(super) fn transact(run: &mut Run<'_>, target: &Target) -> Result<()> {
+    transactions::measure(target, 8, run.span(30.0), run.count(1000), &mut run.report)
 }
 
-pub(super) fn compact(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
-    let (bytes, alone) = (turn.amount(5e9), turn.span(10.0));
-    let (topic, written) = compaction::measure(target, bytes, 10, alone, &mut turn.report)?;
+pub(super) fn compact(run: &mut Run<'_>, target: &Target) -> Result<()> {
+    let (bytes, alone) = (run.amount(5e9), run.span(10.0));
+    let (topic, written) = compaction::measure(target, bytes, 10, alone, &mut run.report)?;
     let number = |bytes: &[u8]| bytes.first_chunk().copied().map(u64::from_be_bytes);
     let mut read = HashMap::new();
     real_client::consume(&target.bootstrap, &topic, 1, |key, value| {
@@ -151,28 +145,28 @@ pub(super) fn compact(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
     Ok(())
 }
 
-pub(super) fn first_start(turn: &mut Turn<'_>) -> Result<()> {
-    recovery::first_start(turn.kind, turn.places, turn.durability, &mut turn.report).map(drop)
+pub(super) fn first_start(run: &mut Run<'_>) -> Result<()> {
+    recovery::first_start(run.kind, run.places, run.durability, &mut run.report).map(drop)
 }
 
-pub(super) fn crash(turn: &mut Turn<'_>) -> Result<()> {
+pub(super) fn crash(run: &mut Run<'_>) -> Result<()> {
     let (peer, gigabytes) = (
-        Peer::start(turn.kind, turn.places)?,
-        turn.amount(1e4) as f64 / 1e3,
+        Peer::start(run.kind, run.places)?,
+        run.amount(1e4) as f64 / 1e3,
     );
-    recovery::killed(peer, turn.durability, gigabytes, &mut turn.report)
+    recovery::killed(peer, run.durability, gigabytes, &mut run.report)
 }
 
 pub(super) fn resident_megabytes(peer: &Peer) -> Result<f64> {
     Ok(process::resident_bytes(peer.pid())? as f64 / 1e6)
 }
 
-pub(super) fn memory(turn: &mut Turn<'_>) -> Result<()> {
-    let peer = Peer::start(turn.kind, turn.places)?;
-    let target = Target::of(&peer, turn.durability);
+pub(super) fn memory(run: &mut Run<'_>) -> Result<()> {
+    let peer = Peer::start(run.kind, run.places)?;
+    let target = Target::of(&peer, run.durability);
     std::thread::sleep(Duration::from_secs(2));
-    turn.add("idle, MB", resident_megabytes(&peer)?);
-    let records = turn.amount(2e6);
+    run.add("idle, MB", resident_megabytes(&peer)?);
+    let records = run.amount(2e6);
     traffic::run(
         &target,
         &Load {
@@ -180,10 +174,10 @@ pub(super) fn memory(turn: &mut Turn<'_>) -> Result<()> {
             ..Load::PLAIN
         },
     )?;
-    turn.add("after S1, MB", resident_megabytes(&peer)?);
-    traffic::run(&target, &records::fan_out_load(turn))?;
-    turn.add("after S5, MB", resident_megabytes(&peer)?);
-    turn.add(
+    run.add("after S1, MB", resident_megabytes(&peer)?);
+    traffic::run(&target, &records::fan_out_load(run))?;
+    run.add("after S5, MB", resident_megabytes(&peer)?);
+    run.add(
         "peak, MB",
         process::peak_resident_bytes(peer.pid())? as f64 / 1e6,
     );

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result};
 use std::fmt;
 
-use super::{Turn, cluster, records, sized};
+use super::{Run, cluster, records, sized};
 use crate::report::median;
 use crate::target::Target;
 use Work::{Loads, Starts};
@@ -64,9 +64,9 @@ pub(super) enum Syncs {
 
 pub(super) enum Work {
     /// Sends load to a running broker.
-    Loads(Needs, fn(&mut Turn<'_>, &Target) -> Result<()>),
+    Loads(Needs, fn(&mut Run<'_>, &Target) -> Result<()>),
     /// Starts and stops its own brokers.
-    Starts(fn(&mut Turn<'_>) -> Result<()>),
+    Starts(fn(&mut Run<'_>) -> Result<()>),
 }
 
 pub(super) enum Needs {
