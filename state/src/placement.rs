@@ -31,8 +31,8 @@ impl Placements {
     #[inline]
     pub fn note(&mut self, key: &[u8], partition: i32) {
         for (bit, place) in PARTITIONERS.iter().enumerate() {
-            let is_in_question = self.partition_count > 1 && self.fitting & (1 << bit) != 0;
-            if is_in_question && place(key, self.partition_count) != partition {
+            let is_candidate = self.partition_count > 1 && self.fitting & (1 << bit) != 0;
+            if is_candidate && place(key, self.partition_count) != partition {
                 self.fitting &= !(1 << bit);
             }
         }

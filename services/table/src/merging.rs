@@ -22,9 +22,9 @@ pub(crate) fn choose<'a>(
     let full = classes.into_iter().rfind(|it| it.len() >= CLASS_FILES_MAX);
     let mut total_bytes = 0;
     let chosen = full.into_iter().flatten().take_while(|(_, size_bytes)| {
-        let has_capacity = total_bytes < file_bytes as u64;
+        let is_below_file_size = total_bytes < file_bytes as u64;
         total_bytes += size_bytes;
-        has_capacity
+        is_below_file_size
     });
     chosen.map(|(location, _)| location.clone()).collect()
 }

@@ -363,7 +363,7 @@ fn cuts_are_read_as_they_are_written() {
 }
 
 #[test]
-fn garbled_questions_are_answered_or_refused() {
+fn garbled_queries_are_answered_or_refused() {
     let (world, chance) = (&mut with_keys(8), &mut StdRng::seed_from_u64(2));
     take_snapshots(world, TOPIC).unwrap();
     (0..2).for_each(|_| world.follow(0));

@@ -35,11 +35,11 @@ impl Decimal {
         let scale = tree
             .get("scale")
             .map_or(Some(0), |_| count(tree, "scale"))?;
-        let has_capacity = size.is_none_or(|size| {
+        let fits_in_size = size.is_none_or(|size| {
             let digits = (8.0 * size as f64 - 1.0) * std::f64::consts::LOG10_2;
             size <= MAX_LENGTH && precision as f64 <= digits
         });
-        let valid = has_capacity && (1..=MAX_LENGTH).contains(&precision) && scale <= precision;
+        let valid = fits_in_size && (1..=MAX_LENGTH).contains(&precision) && scale <= precision;
         valid.then_some(Decimal {
             precision,
             scale,

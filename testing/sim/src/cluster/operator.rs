@@ -62,9 +62,9 @@ impl World {
         }
         if self.occurs(operator_plan.full_disks) {
             let at = self.victim();
-            let has_capacity = self.rng.random();
+            let leaves_space = self.rng.random();
             let lasts = Duration::from_millis(self.rng.random_range(500..9_000));
-            self.fill_disk(at, has_capacity, lasts);
+            self.fill_disk(at, leaves_space, lasts);
         }
         if self.occurs(operator_plan.hung_disks) {
             let at = self.victim();
@@ -87,15 +87,15 @@ impl World {
         }
     }
 
-    /// Fills a machine's disks. With `has_capacity` some space stays free, but less than the
+    /// Fills a machine's disks. With `leaves_space` some space stays free, but less than the
     /// threshold at which records are rejected.
-    pub(super) fn fill_disk(&mut self, at: usize, has_capacity: bool, lasts: Duration) {
+    pub(super) fn fill_disk(&mut self, at: usize, leaves_space: bool, lasts: Duration) {
         let machine = &mut self.machines[at];
         machine.full_until = Some(self.clock.elapsed() + lasts);
         for disk in machine.disks() {
             disk.set_capacity_bytes(Some(u64::MAX));
             let used = u64::MAX - disk.free_bytes().expect("the disk works");
-            let left = if has_capacity {
+            let left = if leaves_space {
                 super::REJECT_BYTES / 2
             } else {
                 0
@@ -104,7 +104,7 @@ impl World {
         }
         self.summary.full_disks += 1;
         self.note(format!(
-            "broker {}: full for {lasts:?}, {has_capacity}",
+            "broker {}: full for {lasts:?}, {leaves_space}",
             at + 1
         ));
     }
