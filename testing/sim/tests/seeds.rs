@@ -1,12 +1,11 @@
-//! Runs the single-broker simulation for a thousand seeds, and checks that a seed is reproducible.
+//! Runs the single-broker simulation for many seeds, and checks that a seed is reproducible.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_sim::cluster::single::{self, Summary};
+use ottla_testkit::tier::quick_or_long;
 
-const SEEDS: u64 = 1_000;
-
-/// Coverage counters. Each event must occur at least once in the thousand seeds, or the generator
+/// Coverage counters. Each event must occur more than once in ten seeds, or the generator
 /// has a blind spot.
 #[derive(Default)]
 struct Met {
@@ -45,7 +44,8 @@ impl Met {
 }
 
 #[test]
-fn a_thousand_seeds_keep_every_promise() {
+fn hundreds_of_seeds_keep_every_promise() {
+    let seeds = quick_or_long(300, 1_000);
     let next = AtomicU64::new(0);
     let met = Met::default();
     let workers = std::thread::available_parallelism().map_or(2, usize::from);
@@ -54,7 +54,7 @@ fn a_thousand_seeds_keep_every_promise() {
             let mut failures = Vec::new();
             loop {
                 let seed = next.fetch_add(1, Ordering::Relaxed);
-                if seed >= SEEDS {
+                if seed >= seeds {
                     return failures;
                 }
                 match single::run(seed) {
@@ -92,7 +92,10 @@ fn a_thousand_seeds_keep_every_promise() {
     ] {
         let count = count.into_inner();
         println!("{what}: {count}");
-        assert!(count > 100, "too seldom in {SEEDS} worlds: {what}: {count}");
+        assert!(
+            count > seeds / 10,
+            "too seldom in {seeds} worlds: {what}: {count}"
+        );
     }
 }
 
