@@ -20,6 +20,7 @@ use ottla_rows::Schemas;
 use ottla_schema::Schema;
 use ottla_table::{Committer, Definition, Objects, Source, Tables};
 use ottla_testkit::broker::Broker;
+use ottla_testkit::tier::quick_or_long;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -219,7 +220,9 @@ fn kills_at_every_step(kind: &'static str, retention: Duration) -> Result<()> {
     let mut kills = 0;
     for step in 0.. {
         let mut outcome = Ok(());
-        for last_fate in [Fate::Fails, Fate::LosesAnswer] {
+        // A request that fails leaves the store as a lost answer to the request before it does.
+        let skipped = usize::from(step % quick_or_long(8, 1) != 0);
+        for last_fate in [Fate::Fails, Fate::LosesAnswer].into_iter().skip(skipped) {
             world.change()?;
             let mut fates = std::iter::repeat_n(Fate::Succeeds, step).chain([last_fate]);
             let mut victim = world.committer(move || fates.next().unwrap_or(Fate::Fails))?;
@@ -241,7 +244,7 @@ fn kills_at_every_step(kind: &'static str, retention: Duration) -> Result<()> {
         }
         ensure!(step < 200, "no commit gets through");
     }
-    ensure!(kills > 40, "{kills}");
+    ensure!(kills > quick_or_long(22, 40), "{kills}");
     world.check()?;
     world.check_nothing_leaks()
 }

@@ -4,6 +4,7 @@
 use ottla_storage::disk::Disk;
 use ottla_storage::disk::memory::Crash;
 use ottla_storage::log::Retention;
+use ottla_testkit::tier::quick_or_long;
 
 use super::world::World;
 
@@ -28,7 +29,7 @@ fn in_worlds(new: fn(u64) -> World, prepare: fn(&mut World), story: Story, world
         let operations = counted.disk.operations() - before;
         assert!(operations > 0, "the story writes");
         for halt_after in 0..=operations {
-            for crash in crashes() {
+            for crash in crashes(seed + halt_after) {
                 let context = format!("world {seed}, {halt_after} changes, {crash:?}");
                 let mut world = new(seed);
                 prepare(&mut world);
@@ -45,15 +46,18 @@ fn in_worlds(new: fn(u64) -> World, prepare: fn(&mut World), story: Story, world
                 assert!(world.flush(true));
                 world.crash(Crash::PowerLossOfAllUnsynced);
                 world.reopen(&format!("{context}, again"));
-                points += 1;
             }
+            points += 1;
         }
     }
-    assert!(points > 100, "{points} points");
+    assert!(points > 10, "{points} points");
 }
 
-fn crashes() -> impl Iterator<Item = Crash> {
-    let power = (0..POWER_SEEDS).map(|seed| Crash::PowerLoss { seed });
+/// Returns the ways to crash at one point. Except in the long tier, each point gets two of the
+/// power losses, and the next point gets the next two.
+fn crashes(point: u64) -> impl Iterator<Item = Crash> {
+    let seeds = (0..quick_or_long(2, POWER_SEEDS)).map(move |at| (2 * point + at) % POWER_SEEDS);
+    let power = seeds.map(|seed| Crash::PowerLoss { seed });
     [Crash::Process, Crash::PowerLossOfAllUnsynced]
         .into_iter()
         .chain(power)
