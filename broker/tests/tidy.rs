@@ -186,6 +186,24 @@ fn no_leftovers_are_committed() {
 }
 
 #[test]
+fn integration_tests_do_not_sleep() {
+    let mut found = Vec::new();
+    for file in files(&[".rs"]) {
+        let path = &file.path;
+        let is_test = path.contains("/tests/") && !path.contains("/src/");
+        let is_helper = path.starts_with("compat-tests/src/") && !path.contains("/bin/");
+        if is_test || is_helper {
+            let sleeps = |line: &str| line.contains("thread::sleep");
+            found.extend(lines_where(path, &file.code(), sleeps));
+        }
+    }
+    expect_none(
+        &found,
+        "Wait for a condition with `ottla_testkit::wait`, or use its `pace` or `let_pass`",
+    );
+}
+
+#[test]
 fn no_file_is_named_for_nothing() {
     let empty = [
         "utils", "util", "common", "misc", "impls", "helper", "helpers", "help",

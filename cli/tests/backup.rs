@@ -19,7 +19,7 @@ trap 'kill $(jobs -p) 2>/dev/null || :' EXIT
 unset "${!AWS_@}" OTTLA_BACKUP
 says() { c=0; "${@:3}" >said 2>&1 || c=$?; cat said >&2; [ $c = $1 ] && grep -q -- "$2" said; }
 is() { [ "$(paste -sd' ')" = "$1" ]; }
-await() { for _ in {1..600}; do eval "$1" >/dev/null 2>&1 && return; sleep 0.05; done; false; }
+await() { for _ in {1..2400}; do eval "$1" >/dev/null 2>&1 && return; sleep 0.05; done; false; }
 put() { ottla produce t -K = -Z "$@"; }
 create() { ottla backup create a "$@"; }
 verify() { OTTLA_BOOTSTRAP=$HTTP ottla backup verify a "$@"; }

@@ -16,6 +16,7 @@ use ottla_protocol::messages::{
     OffsetCommitRequest, Request, Response, StrBytes, SyncGroupRequest, TopicName, decode_response,
     encode_request,
 };
+use ottla_testkit::wait::until;
 use serde_json::Value;
 
 use ottla_testkit::dev::Broker;
@@ -402,9 +403,7 @@ fn a_consumer_joins_members_that_share_the_partitions_by_another_name() {
         .with_group_id(GroupId(text("billing")))
         .with_generation_id(generation)
         .with_member_id(member.clone());
-    while leader.call(4, &heartbeat).error_code == 0 {
-        std::thread::sleep(std::time::Duration::from_millis(20));
-    }
+    until(|| leader.call(4, &heartbeat).error_code != 0);
     let joined = leader.ask_to_join("billing", assignor, &member);
     let mut members = joined.members.iter().map(|one| &one.member_id);
     let other = members.find(|id| **id != member).expect("the consumer");

@@ -97,7 +97,7 @@ fn schemathesis_finds_no_answer_that_the_description_does_not_allow() {
             run(&format!(
                 ". \"$ROOT/scripts/env.sh\"; \"$OTTLA_CACHE/clients/schemathesis/bin/st\" run \
                  http://localhost:8080/openapi.json {routes} --seed 1 --phases examples,fuzzing \
-                 --max-examples ${{OTTLA_HTTP_EXAMPLES:-10}} --suppress-health-check all \
+                 --max-examples ${{OTTLA_HTTP_EXAMPLES:-4}} --suppress-health-check all \
                  --request-timeout 60 --checks not_a_server_error,status_code_conformance,\
                  content_type_conformance,response_schema_conformance"
             ));

@@ -146,8 +146,7 @@ has '"user":"User:guest".*"cluster":\[\],"topic":\[[^]]*"READ"'
 is 204 admin "/admin/acls?$asked" -X DELETE
 is 404 admin "/admin/acls?$asked" -X DELETE
 is 204 admin /admin/users/guest -X DELETE
-sleep 3
-is 401 - /api/v1/session "${cookie[@]}"
+until is 401 - /api/v1/session "${cookie[@]}" >/dev/null; do has User:guest; sleep 0.1; done
 
 # Users share no producer, no receipt, no consumer, no worker and no state.
 paid=(/produce/shop-orders -H 'Idempotency-Key: 1' -d '{"key": "a", "value": "paid"}')
@@ -190,7 +189,7 @@ until [ "$(last_lag admin | jq '. == 8')" = true ]; do sleep 0.5; done
 until grep -q '"GET /admin/balance"' audit.log; do sleep 0.1; done
 admin acl delete reader describe --cluster --yes
 
-# The broker's connection logs in again meanwhile, and goes on with the rights of the user.
+# After connections.max.reauth.ms, the broker's connection logs in again with the user's rights.
 sleep 1.1
 is 403 writer /produce/salaries -d '{"value": "raise"}'
 admin quota set producer_byte_rate=1 --user writer

@@ -1,6 +1,6 @@
 //! Tests `ottla produce` and `ottla consume` with typical files and pipes, against a real broker.
 
-use ottla_testkit::wait::until;
+use ottla_testkit::wait::{pace, until};
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Lines, Write as _};
@@ -287,20 +287,29 @@ fn what_had_arrived_and_is_gone_is_told() {
 fn a_long_input_shows_at_a_terminal_how_far_it_is() {
     let folder = tempfile::tempdir().unwrap();
     let broker = Broker::start(folder.path());
-    let slowly = format!("(echo a; sleep 0.7; echo b; sleep 0.1; echo c) | {OTTLA} produce t");
+    // The input goes on until the terminal has shown the progress.
+    let input = "until grep -q ' 0 Mi[B]' shown; do echo a; sleep 0.1; done; echo b";
+    let slowly = format!("({input}) | tee sent | {OTTLA} produce t");
     // script(1) provides a terminal.
     let shown = Command::new("script")
-        .args(["-qec", &slowly, "/dev/null"])
+        .args(["-qefc", &slowly, "shown"])
+        .current_dir(folder.path())
         .env("OTTLA_BOOTSTRAP", &broker.address)
         .stdin(Stdio::null())
         .output()
         .unwrap();
     let shown = ok(&shown);
+    let sent = std::fs::read_to_string(folder.path().join("sent")).unwrap();
+    let sent = sent.lines().count();
+    let progress = |count| format!("\r{count} records, 0 MiB, 0 not produced");
     assert!(
-        shown.contains("\r2 records, 0 MiB, 0 not produced"),
+        (1..sent).any(|count| shown.contains(&progress(count))),
         "{shown:?}"
     );
-    assert!(shown.contains("3 records to partition 0"), "{shown:?}");
+    assert!(
+        shown.contains(&format!("{sent} records to partition 0")),
+        "{shown:?}"
+    );
 }
 
 #[test]
@@ -434,7 +443,7 @@ fn members_come_and_go_and_every_record_is_printed_once() {
             written += 1;
             writeln!(input, "{written}:").unwrap();
             if written.is_multiple_of(100) {
-                std::thread::sleep(Duration::from_millis(10));
+                pace(Duration::from_millis(10));
             }
         }
         written

@@ -2,11 +2,11 @@
 //! `docs/use/command-line.md` covers their main paths.
 
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
 use ottla_testkit::dev::Broker;
+use ottla_testkit::wait::until_some;
 
 use crate::{OTTLA, free_port};
 
@@ -128,16 +128,12 @@ fn topics_of_the_file_come_when_the_brokers_they_need_have_started() {
         &format!(",CONTROLLER://127.0.0.1:{controller}"),
     );
     let listed_with = |wanted: &str| {
-        let give_up_at = Instant::now() + Duration::from_secs(60);
-        loop {
-            let listed =
-                String::from_utf8(first.ottla(&["topic", "list", "-o", "csv"]).stdout).unwrap();
-            if listed.contains(wanted) {
-                return listed;
-            }
-            assert!(Instant::now() < give_up_at, "{wanted}: {listed}");
-            std::thread::sleep(Duration::from_millis(100));
-        }
+        until_some(|| {
+            let listed = first.ottla(&["topic", "list", "-o", "csv"]).stdout;
+            String::from_utf8(listed)
+                .ok()
+                .filter(|listed| listed.contains(wanted))
+        })
     };
     assert!(!listed_with("narrow,1,1").contains("wide"));
     let _second = start(2, "broker", "");

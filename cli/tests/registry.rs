@@ -1,7 +1,7 @@
 //! Tests the schema registry of the real binary over HTTP: error codes, authorization, a schemas
 //! topic written by another producer, and failover of that topic's leader.
 
-use ottla_testkit::wait::until_some;
+use ottla_testkit::wait::{let_pass, until_some};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpListener;
 use std::process::Command;
@@ -311,7 +311,7 @@ fn three_nodes_give_one_id_to_one_schema_and_lose_none_with_their_leader() {
         let leader = until_some(|| done("GET", &topic, "")?["partitions"][0]["leader"].as_u64());
         let leader = usize::try_from(leader).unwrap();
         drop(some);
-        std::thread::sleep(Duration::from_millis(10));
+        let_pass(Duration::from_millis(10));
         nodes[leader].broker.process.kill().unwrap();
         leader
     });

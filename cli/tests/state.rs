@@ -1,9 +1,9 @@
 //! Tests `ottla state` and the `/state` routes from a shell, together with kcat, curl, jq and
 //! sqlite3, against real brokers.
 
+use ottla_testkit::ports::free_ports;
 use ottla_testkit::require;
 use std::io::{BufRead as _, BufReader};
-use std::net::TcpListener;
 use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -446,7 +446,7 @@ fn the_latest_state_of_a_copy_has_whole_transactions_or_is_refused() {
     source.run("create t -p 2; ottla produce t -f %p:%k=%v --transactional-id a 0:a=1 1:b=1");
     let script = format!(
         r#"ottla link create east --from {from} --topics t >/dev/null; ends_at t 0:2,1:2
-        sleep 0.1; open_transaction t -p 0 -b {from}; echo a=2 >&7; ends_at t 0:3,1:2
+        await 'dump t'; open_transaction t -p 0 -b {from}; echo a=2 >&7; ends_at t 0:3,1:2
         await 'dump t >seen'; cat seen; ottla link pause east >/dev/null"#
     );
     copy.prints(&script, "a=1 b=1");
@@ -525,9 +525,7 @@ fn keys_are_found_in_every_version_of_their_schema_and_an_archive_has_its_own_sc
 }
 
 fn three_brokers() -> (Shell, Vec<Pid>) {
-    let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    let are_free = |first: &u16| (0..9).all(|n| is_free(first + n / 3 * 100 + n % 3));
-    let port = std::iter::repeat_with(free_port).find(are_free).unwrap();
+    let port = free_ports(&[0, 1, 2, 100, 101, 102, 200, 201, 202]).unwrap();
     dev(tempfile::tempdir().unwrap(), port, "--brokers 3")
 }
 

@@ -2,9 +2,9 @@
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 
 use ottla_testkit::dev::Broker;
+use ottla_testkit::wait::until;
 
 use crate::{OTTLA, free_port};
 
@@ -55,15 +55,7 @@ fn a_topic_is_compacted_by_command_and_what_is_not_compacted_is_refused() {
         let told = ok(&broker, &asked);
         assert!(told.contains("kept,1,COMPACTION ASKED FOR"), "{told}");
     }
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while consumed(&broker, "kept") != "a:2\nb:2\nc:1\n" {
-        assert!(Instant::now() < deadline, "{}", consumed(&broker, "kept"));
-        #[allow(
-            clippy::disallowed_methods,
-            reason = "a test waits for another process"
-        )]
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    until(|| consumed(&broker, "kept") == "a:2\nb:2\nc:1\n");
     let refused = broker.ottla(&["topic", "compact", "plain"]);
     let said = String::from_utf8(refused.stderr).unwrap();
     assert!(

@@ -13,7 +13,7 @@ use ottla_controller::tier::{TierChange, TierIndex};
 use ottla_controller::{Command, CommandReply};
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::{
-    ApiVersionsRequest, BrokerId, FetchRequest, MetadataRequest, encode_request,
+    ApiVersionsRequest, BrokerId, FetchRequest, FetchResponse, MetadataRequest, encode_request,
 };
 use ottla_protocol::types::Offset;
 use ottla_server::net::BindError;
@@ -110,30 +110,28 @@ fn a_fetch_waits_for_records_and_is_woken_by_them() {
     let running = start(dir.path());
     let mut client = Client::connect(&running);
     client.create_topic("t", 1);
-    let address = running.kafka_addresses()[0].1;
-    let reader = std::thread::spawn(move || {
-        let mut client = Client::connect_to(address);
-        let partition = FetchPartition::default().with_partition_max_bytes(1 << 20);
-        let topic = FetchTopic::default()
-            .with_topic(topic_name("t"))
-            .with_partitions(vec![partition]);
-        let request = FetchRequest::default()
-            .with_replica_id(BrokerId(-1))
-            // The client times out long before this, so only the append can end the wait.
-            .with_max_wait_ms(3_600_000)
-            .with_min_bytes(1)
-            .with_session_epoch(-1)
-            .with_topics(vec![topic]);
-        let response = client.call(11, &request);
-        response.responses[0].partitions[0]
-            .records
-            .clone()
-            .unwrap()
-            .len()
-    });
-    std::thread::sleep(Duration::from_millis(200));
+    let partition = FetchPartition::default().with_partition_max_bytes(1 << 20);
+    let topic = FetchTopic::default()
+        .with_topic(topic_name("t"))
+        .with_partitions(vec![partition]);
+    let request = FetchRequest::default()
+        .with_replica_id(BrokerId(-1))
+        .with_min_bytes(1)
+        .with_session_epoch(-1)
+        .with_topics(vec![topic]);
+    let has_records = |response: FetchResponse| {
+        let records = &response.responses[0].partitions[0].records;
+        records.as_ref().is_some_and(|records| !records.is_empty())
+    };
+    let mut reader = Client::connect(&running);
+    // The client times out long before this, so only the append can end the wait.
+    reader.send(11, &request.clone().with_max_wait_ms(3_600_000));
+    // The broker has had its chance to take that fetch once a later one has waited and expired.
+    assert!(!has_records(
+        client.call(11, &request.with_max_wait_ms(200))
+    ));
     client.produce("t", 0, &values(0, 1));
-    assert!(reader.join().unwrap() > 0);
+    assert!(has_records(reader.receive(11)));
 }
 
 #[test]

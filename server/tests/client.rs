@@ -30,7 +30,7 @@ impl Client {
     pub(crate) fn connect_to(address: SocketAddr) -> Client {
         let stream = TcpStream::connect(address).unwrap();
         stream
-            .set_read_timeout(Some(Duration::from_secs(20)))
+            .set_read_timeout(Some(ottla_testkit::wait::TIMEOUT))
             .unwrap();
         Client {
             stream,
@@ -42,9 +42,17 @@ impl Client {
     where
         R::Response: Response,
     {
+        self.send(version, request);
+        self.receive(version)
+    }
+
+    pub(crate) fn send<R: Request>(&mut self, version: i16, request: &R) {
         self.correlation_id += 1;
         let frame = encode_request(self.correlation_id, "boot-test", version, request).unwrap();
         self.stream.write_all(&frame).unwrap();
+    }
+
+    pub(crate) fn receive<R: Response>(&mut self, version: i16) -> R {
         let (correlation_id, response) = decode_response(self.frame(), version).unwrap();
         assert_eq!(correlation_id, self.correlation_id);
         response

@@ -4,8 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use ottla_config::Config;
 use ottla_protocol::messages::alter_replica_log_dirs_request::{
@@ -16,6 +15,7 @@ use ottla_protocol::messages::{
 };
 use ottla_server::start::{Running, StartError, Storage};
 use ottla_storage::layout::LayoutError;
+use ottla_testkit::wait::until;
 
 mod cordon;
 
@@ -335,8 +335,7 @@ fn move_to(client: &mut Client, partition: i32, dir: &Path) -> i16 {
 
 /// Waits until the partition of `t` is in the given directory and no move is in progress.
 fn wait_until_in(client: &mut Client, name: &str, partition: i32) {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    loop {
+    until(|| {
         let response = described(client);
         let mut places = Vec::new();
         for dir in &response.results {
@@ -348,12 +347,8 @@ fn wait_until_in(client: &mut Client, name: &str, partition: i32) {
             let file_name = file_name.to_str().unwrap().to_owned();
             places.extend(here.map(|one| (file_name.clone(), one.is_future_key)));
         }
-        if places == [(name.to_owned(), false)] {
-            return;
-        }
-        assert!(Instant::now() < deadline, "{places:?}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+        places == [(name.to_owned(), false)]
+    });
 }
 
 #[test]
@@ -363,7 +358,7 @@ fn a_partition_moves_to_and_fro_under_a_producer_and_loses_nothing() {
     let address = running.kafka_addresses()[0].1;
     let mut client = Client::connect(&running);
     client.create_topic("t", 1);
-    let done = AtomicBool::new(false);
+    let (done, count) = (AtomicBool::new(false), AtomicUsize::new(0));
     let (mut refused, mut expected) = (0, Vec::new());
     std::thread::scope(|scope| {
         let producing = scope.spawn(|| {
@@ -375,6 +370,7 @@ fn a_partition_moves_to_and_fro_under_a_producer_and_loses_nothing() {
                     (0, offset) => {
                         assert_eq!(offset, acknowledged.len() as i64);
                         acknowledged.push(value);
+                        count.fetch_add(1, Ordering::Relaxed);
                     }
                     (NOT_LEADER, _) => refused += 1,
                     (other, _) => panic!("error {other}"),
@@ -383,7 +379,8 @@ fn a_partition_moves_to_and_fro_under_a_producer_and_loses_nothing() {
             (refused, acknowledged)
         });
         for round in 0..6 {
-            std::thread::sleep(Duration::from_millis(150));
+            let wanted = count.load(Ordering::Relaxed) + 20;
+            until(|| count.load(Ordering::Relaxed) >= wanted || producing.is_finished());
             let to = if round % 2 == 0 { "b" } else { "a" };
             assert_eq!(move_to(&mut client, 0, &world.path(to)), 0);
             wait_until_in(&mut client, to, 0);

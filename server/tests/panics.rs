@@ -9,6 +9,7 @@ use ottla_broker::tasks::{Kind, one};
 use ottla_config::LogFormat;
 use ottla_replica::task::{Executor, Task};
 use ottla_server::executor::TaskGroup;
+use ottla_testkit::wait::{TIMEOUT, let_pass};
 use rustix::process::{Resource, Rlimit, Signal, setrlimit};
 
 use ottla_broker::observe::logging::{self, Output};
@@ -51,7 +52,8 @@ fn run_case(case: &str) {
         "thread" => on_thread("isr", injected),
         "row of the task table" => {
             let _group = TaskGroup::start("isr", Kind::Normal, one(Panicking)).unwrap();
-            std::thread::sleep(Duration::from_secs(30));
+            // The panic ends the process before this returns.
+            let_pass(TIMEOUT);
         }
         "task" => drop(runtime.block_on(runtime.spawn(later()))),
         "blocking task" => drop(runtime.block_on(runtime.spawn_blocking(injected))),

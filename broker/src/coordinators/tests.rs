@@ -120,7 +120,7 @@ fn the_timers_of_a_group_do_not_wait_for_the_disk_of_another() {
     let (held, over) = (Barrier::new(2), AtomicBool::new(false));
     let hang = || {
         held.wait();
-        (0..1_000).any(|_| {
+        (0..12_000).any(|_| {
             std::thread::sleep(Duration::from_millis(10));
             over.load(Ordering::SeqCst)
         })

@@ -11,6 +11,8 @@ use ottla_client::record::Record;
 use ottla_client::state::Remote;
 use ottla_state::At;
 use ottla_state::topic::{Entry, ResolvedCut};
+use ottla_testkit::tier::quick_or_long;
+use ottla_testkit::wait::let_pass;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
@@ -63,7 +65,7 @@ fn write(producer: &mut Producer, chance: &mut StdRng) -> Vec<Event> {
     let is_stored = |one| matches!(one, DeliveryResult::Stored { .. });
     assert!(results.into_iter().all(is_stored));
     // Append times order the events of different partitions, and have whole milliseconds.
-    std::thread::sleep(Duration::from_millis(3));
+    let_pass(Duration::from_millis(3));
     events
 }
 
@@ -179,7 +181,8 @@ fn every_fold_at_every_cut_equals_a_plain_replay_however_little_memory_it_has() 
             batch.1 |= commits;
         }
     }
-    for (cut, events) in &cuts {
+    // The second cut has committed, aborted and open transactions before it, and records after it.
+    for (cut, events) in &cuts[quick_or_long(1..2, 0..3)] {
         assert!(replay(events, "count").len() > 10);
         assert_folds(&mut cluster, cut, events);
     }

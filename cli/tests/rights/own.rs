@@ -5,6 +5,7 @@ use ottla_protocol::private_tags::{ORDERS_TAG, TIER_BOUNDARY_TAG};
 use ottla_protocol::types::TopicId;
 use ottla_state::Refusal;
 use ottla_state::query::{CutPoint, PartitionQuery, Query, Reply, Request, Work};
+use ottla_testkit::wait::let_pass;
 use serde_json::{Value, json};
 
 use super::*;
@@ -236,9 +237,9 @@ fn a_transaction_counts_from_its_stamp_also_if_it_reaches_a_hidden_topic_later()
     let (server, _) = server("transaction.partition.verification.enable=false");
     let mut admin = server.admin();
     let cut = || {
-        std::thread::sleep(Duration::from_millis(50));
+        let_pass(Duration::from_millis(50));
         let now_ms = UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;
-        std::thread::sleep(Duration::from_millis(50));
+        let_pass(Duration::from_millis(50));
         now_ms
     };
     for topic in ["open", "hidden"] {

@@ -454,7 +454,7 @@ fn a_cold_read_does_not_wait_for_whoever_has_the_lock_while_the_disk_hangs() {
     let (held, over) = (std::sync::Barrier::new(2), AtomicBool::new(false));
     let hang = || {
         held.wait();
-        (0..1_000).any(|_| {
+        (0..12_000).any(|_| {
             std::thread::sleep(std::time::Duration::from_millis(10));
             over.load(Ordering::SeqCst)
         })

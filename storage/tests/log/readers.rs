@@ -32,6 +32,7 @@ use ottla_storage::log::compact::{CompactionLimits, CompactionPolicy, LogAccess,
 use ottla_storage::log::{
     AppendAt, FlushWork, Log, LogConfig, Origin, ReadError, Retention, TailBudget,
 };
+use ottla_testkit::wait::pace;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -173,7 +174,7 @@ fn write(shared: &Shared, until: Instant) {
             _ => flush(shared, Log::begin_flush, &attempts),
         }
         // Do not outrun the readers.
-        std::thread::sleep(Duration::from_micros(300));
+        pace(Duration::from_micros(300));
     }
 }
 
@@ -234,7 +235,7 @@ fn release_caches(shared: &Shared) {
         drop(log);
         // Long enough for a compaction round to run while the tail cache holds batches.
         let most_us = if calm { 300_000 } else { 8_000 };
-        std::thread::sleep(Duration::from_micros(rng.random_range(0..most_us)));
+        pace(Duration::from_micros(rng.random_range(0..most_us)));
     }
 }
 
@@ -242,7 +243,7 @@ fn release_caches(shared: &Shared) {
 fn work_beside(shared: &Shared, compacted: bool) -> u64 {
     let mut rounds = 0;
     while !shared.stopped() {
-        std::thread::sleep(Duration::from_millis(5));
+        pace(Duration::from_millis(5));
         let done = match compacted {
             true => compact_once(shared),
             false => expire(shared),
@@ -408,7 +409,7 @@ impl Reader {
         if shared.truncations() == truncations || matches!(data, RecordData::Bytes(_)) {
             self.check_frames(&copy, None);
         }
-        std::thread::sleep(Duration::from_micros(self.rng.random_range(0..6_000)));
+        pace(Duration::from_micros(self.rng.random_range(0..6_000)));
         assert!(bytes == copy, "bytes changed in the hands of their holder");
     }
 
@@ -432,7 +433,7 @@ impl Reader {
                 // it.
                 let view = view.unwrap_or_else(|_| range.read().unwrap());
                 // A view stays valid whatever happens to its file.
-                std::thread::sleep(Duration::from_micros(self.rng.random_range(0..300)));
+                pace(Duration::from_micros(self.rng.random_range(0..300)));
                 view.to_vec()
             }
             _ => {

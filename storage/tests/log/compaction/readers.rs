@@ -9,6 +9,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use ottla_storage::disk::{Budget, RealDisk};
 use ottla_storage::log::compact::{CompactionLimits, CompactionPolicy, LogAccess, compact};
 use ottla_storage::log::{AppendAt, Log, LogConfig, OldFiles, Origin};
+use ottla_testkit::wait::pace;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -97,7 +98,7 @@ fn write_until(log: &Shared, stop: &AtomicBool) {
         let batch = builder.build().unwrap();
         log.with_log(|log| log.append(batch, &at)).unwrap().unwrap();
         if n.is_multiple_of(30) {
-            std::thread::sleep(std::time::Duration::from_micros(200));
+            pace(std::time::Duration::from_micros(200));
         }
     }
 }
