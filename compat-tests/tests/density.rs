@@ -1,6 +1,6 @@
-//! Checks that thousands of partitions on one broker, ten thousand in the long tier, cost what
-//! `docs/reference/benchmarks.md` states. Memory, descriptors, memory maps, threads and wake-ups
-//! must stay low after creation, after a write to each partition, and after a restart.
+//! Checks that ten thousand partitions on one broker cost what `docs/reference/benchmarks.md`
+//! states. Memory, descriptors, memory maps, threads and wake-ups must stay low after creation,
+//! after a write to each partition, and after a restart.
 //!
 //! `cargo test -p ottla-compat-tests --test it density:: -- --nocapture` prints the measurements.
 //! Times are printed but not asserted; `scripts/bench scenarios S7` measures the idle CPU time.
@@ -17,9 +17,11 @@ use rdkafka::{Offset, TopicPartitionList};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+const TOPICS: usize = 100;
 const PARTITIONS: i32 = 100;
+const TOTAL: usize = TOPICS * PARTITIONS as usize;
 
-const RESIDENT_PER_TOPIC_MAX: u64 = (64 << 20) / 100;
+const RESIDENT_BEYOND_BASE_MAX: u64 = 64 << 20;
 const DESCRIPTORS_MAX: usize = 1_024;
 const MAPS_MAX: usize = 2_000;
 /// A broker has about two dozen threads, regardless of its partition count.
@@ -29,15 +31,6 @@ const IDLE: Duration = Duration::from_secs(1);
 const IDLE_WAKE_UPS_MAX: u64 = 100;
 /// The allowance for connections, listeners and the metadata log.
 const DESCRIPTORS_BESIDE_FILES: usize = 512;
-
-/// Either count gives more partitions than the limits on descriptors and memory maps.
-fn topic_count() -> usize {
-    ottla_testkit::tier::quick_or_long(40, 100)
-}
-
-fn partition_count() -> usize {
-    topic_count() * PARTITIONS as usize
-}
 
 fn topic(index: usize) -> String {
     format!("dense-{index:02}")
@@ -49,7 +42,7 @@ fn value(topic: usize, partition: i32) -> String {
 
 /// Creates all topics in one request.
 fn create_all(bootstrap: &str) -> Result<()> {
-    let names: Vec<String> = (0..topic_count()).map(topic).collect();
+    let names: Vec<String> = (0..TOPICS).map(topic).collect();
     let wanted: Vec<NewTopic<'_>> = names
         .iter()
         .map(|name| NewTopic::new(name, PARTITIONS, TopicReplication::Fixed(1)))
@@ -66,7 +59,7 @@ fn create_all(bootstrap: &str) -> Result<()> {
 fn write_all(bootstrap: &str) -> Result<()> {
     let settings = [("acks", "all"), ("message.timeout.ms", "120000")];
     let producer = Producer::new(bootstrap, &settings)?;
-    for index in 0..topic_count() {
+    for index in 0..TOPICS {
         let name = topic(index);
         for partition in 0..PARTITIONS {
             producer.send_value(&name, partition, value(index, partition).as_bytes())?;
@@ -76,11 +69,7 @@ fn write_all(bootstrap: &str) -> Result<()> {
     let deliveries = producer.deliveries.all();
     let failed = deliveries.iter().find(|delivery| delivery.offset.is_err());
     ensure!(failed.is_none(), "not delivered: {failed:?}");
-    ensure!(
-        deliveries.len() == partition_count(),
-        "{} deliveries",
-        deliveries.len()
-    );
+    ensure!(deliveries.len() == TOTAL, "{} deliveries", deliveries.len());
     Ok(())
 }
 
@@ -88,7 +77,7 @@ fn write_all(bootstrap: &str) -> Result<()> {
 fn read_sample(bootstrap: &str) -> Result<()> {
     let consumer = client::consumer(bootstrap, &[])?;
     let (mut assignment, mut wanted) = (TopicPartitionList::new(), BTreeSet::new());
-    for index in 0..topic_count() {
+    for index in 0..TOPICS {
         for partition in [index as i32, (index as i32 * 7 + 50) % PARTITIONS] {
             if wanted.insert(value(index, partition)) {
                 assignment.add_partition_offset(&topic(index), partition, Offset::Beginning)?;
@@ -134,7 +123,7 @@ fn assert_small(what: &str, base: &Usage, now: &Usage) -> Result<()> {
     println!("{what}: {now}");
     let beyond = now.resident_bytes.saturating_sub(base.resident_bytes);
     ensure!(
-        beyond < RESIDENT_PER_TOPIC_MAX * topic_count() as u64,
+        beyond < RESIDENT_BEYOND_BASE_MAX,
         "{what}: {beyond} bytes resident beyond the base"
     );
     ensure!(
@@ -208,7 +197,7 @@ fn wait_for_few_descriptors(pid: u32) -> Result<()> {
 }
 
 #[test]
-fn thousands_of_partitions_are_small_when_idle_written_and_started_again() -> Result<()> {
+fn ten_thousand_partitions_are_small_when_idle_written_and_started_again() -> Result<()> {
     let folder = folder()?;
     let broker = start("start", Settings::new(folder.path())?)?;
     let bootstrap = broker.bootstrap().to_owned();
@@ -217,7 +206,7 @@ fn thousands_of_partitions_are_small_when_idle_written_and_started_again() -> Re
     println!("base: {base}");
 
     timed("create", || create_all(&bootstrap))?;
-    ensure!(count(&bootstrap)? == partition_count());
+    ensure!(count(&bootstrap)? == TOTAL);
     assert_idle("created", pid)?;
     assert_small("created", &base, &usage::of(pid)?)?;
 
@@ -239,7 +228,7 @@ fn thousands_of_partitions_are_small_when_idle_written_and_started_again() -> Re
 
 /// Checks that all data is present and that resource usage is still low.
 fn check_again(what: &str, base: &Usage, broker: &Broker) -> Result<()> {
-    ensure!(count(broker.bootstrap())? == partition_count());
+    ensure!(count(broker.bootstrap())? == TOTAL);
     timed("sample", || read_sample(broker.bootstrap()))?;
     assert_small(what, base, &usage::of(broker.pid()?)?)
 }

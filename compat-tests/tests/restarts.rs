@@ -191,7 +191,8 @@ fn a_coordinator_that_may_be_replaced_tells_no_offsets() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let mut cluster = Cluster::start(folder.path(), 3)?;
     client::create_topic(&cluster.bootstrap, TOPIC, 1, &[])?;
-    client::committed(&cluster.bootstrap, "g", TOPIC)?;
+    // The first request creates the offsets topic, and fails while its leaders are starting.
+    eventually(|| client::committed(&cluster.bootstrap, "g", TOPIC))?;
     // OffsetFetch v2 for all topics. The response ends with the error code.
     let request = header(9, 2, 1).string("g").i32(-1).framed();
     let error_at = |port: u16| {
