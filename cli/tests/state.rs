@@ -11,8 +11,8 @@ use tempfile::TempDir;
 
 use ottla_testkit::dev::Broker;
 
+use crate::OTTLA;
 use crate::shell::{ROOT, Shell};
-use crate::{OTTLA, free_port};
 
 #[test]
 fn keys_that_two_clients_place_differently_have_one_value_and_are_put_back_for_every_reader() {

@@ -4,7 +4,6 @@
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpListener};
 use std::path::Path;
-use std::time::Duration;
 
 use ottla_config::Config;
 use ottla_controller::command::{ConfigAlteration, ConfigChange};
