@@ -116,9 +116,9 @@ fn whatever_happens_to_a_cluster_it_keeps_every_promise_and_heals() {
     );
 }
 
-/// Returns a seed known to detect a defect that seed 0 does not. These seeds only save time: if a change
-/// to the simulation invalidates one, the search continues from seed 0, and the test prints the
-/// seed to put here.
+/// Returns a seed known to detect a defect that seed 0 does not. These seeds only save time: if a
+/// change to the simulation invalidates one, the search continues from seed 0, and the test prints
+/// the seed to put here.
 fn first_tried(defect: Defect) -> Option<u64> {
     match defect {
         Defect::RestartsGoUnnoticed => Some(5),
