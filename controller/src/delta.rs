@@ -218,7 +218,8 @@ impl MetadataDelta {
         // Partitions are never removed, but `before` may be the newer image.
         let count = after.partitions.len().max(old_partitions.len());
         for (index, partition) in (0..count).zip(0i32..) {
-            let (old, new) = (old_partitions.get(index), after.partitions.get(index));
+            let old = old_partitions.get(index);
+            let new = after.partitions.get(index);
             if old == new {
                 continue;
             }

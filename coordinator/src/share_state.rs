@@ -251,7 +251,8 @@ impl ShareCoordinator {
         if leader_epoch != LeaderEpoch::NONE && leader_epoch < state.leader_epoch {
             return Err(ErrorCode::FENCED_LEADER_EPOCH);
         }
-        let (divergence, epochs) = (read.divergence(state), read.latest_epochs());
+        let divergence = read.divergence(state);
+        let epochs = read.latest_epochs();
         if divergence.is_some() || (!epochs.is_empty() && epochs != state.epoch_starts) {
             let end = divergence.unwrap_or(Offset(i64::MAX));
             let rewound = ShareState {

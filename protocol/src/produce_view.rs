@@ -85,7 +85,8 @@ impl ProduceView {
             PARTITION_MIN_BYTES,
             |reader| parse_partition(reader, flexible),
         )?;
-        (self.expected_end, self.orders) = (None, None);
+        self.expected_end = None;
+        self.orders = None;
         if flexible {
             reader.tagged_fields_at(|tag, start, value| {
                 if tag == EXPECTED_END_TAG {

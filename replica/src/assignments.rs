@@ -122,7 +122,9 @@ pub fn apply(
     applier.size_journals(image);
     if delta.features_changed {
         for dir in applier.log_dirs.online() {
-            let (place, image, me) = (Arc::clone(dir), Arc::clone(image), applier.node_id);
+            let place = Arc::clone(dir);
+            let image = Arc::clone(image);
+            let me = applier.node_id;
             dir.run_on_disk_queue(move || leftovers::begin_run(&place, &image, me, 0));
         }
     }

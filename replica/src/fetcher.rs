@@ -648,13 +648,16 @@ mod tests {
     /// Partition t-0, followed in `epoch` by a fetcher that has sent its first request.
     fn following(test: &TestReplicas, epoch: LeaderEpoch) -> (Arc<Partition>, Fetcher) {
         test.create_topic("t", 1);
-        let (replicas, partition) = (&test.replicas, test.partition("t", 0));
-        let (leader, now) = (BrokerId(9), replicas.clock.now());
+        let replicas = &test.replicas;
+        let partition = test.partition("t", 0);
+        let leader = BrokerId(9);
+        let now = replicas.clock.now();
         let mut role = assignment(
             replicas.node_id,
             &test.image().topics.by_name("t").unwrap().partitions[0],
         );
-        (role.leader, role.leader_epoch) = (leader, epoch);
+        role.leader = leader;
+        role.leader_epoch = epoch;
         role.partition_epoch.0 += 1;
         role.replicas.push(leader);
         partition.assign(role, now);
@@ -674,7 +677,8 @@ mod tests {
 
     #[test]
     fn a_fetcher_does_not_wait_for_the_flush_of_records_that_were_truncated() {
-        let (test, epoch) = (TestReplicas::with_config(&[]), LeaderEpoch(5));
+        let test = TestReplicas::with_config(&[]);
+        let epoch = LeaderEpoch(5);
         let (partition, mut fetcher) = following(&test, epoch);
         let records = Bytes::copy_from_slice(one_record(Offset(0), epoch).bytes());
         let topic = FetchableTopicResponse::default()
@@ -699,9 +703,11 @@ mod tests {
 
     #[test]
     fn a_replica_that_began_anew_keeps_what_it_has_synced_since() {
-        let (test, epoch) = (TestReplicas::with_config(&[]), LeaderEpoch(5));
+        let test = TestReplicas::with_config(&[]);
+        let epoch = LeaderEpoch(5);
         let (partition, mut fetcher) = following(&test, epoch);
-        let (replicas, now) = (&test.replicas, test.replicas.clock.now());
+        let replicas = &test.replicas;
+        let now = test.replicas.clock.now();
         let start = ListOffsetsPartitionResponse::default().with_offset(400);
         let topic = ListOffsetsTopicResponse::default().with_partitions(vec![start]);
         fetcher.on_log_start_response(

@@ -144,7 +144,8 @@ impl Task for LogMaintenance {
         let now = executor.now();
         self.write_new_times(now);
         if self.parts.logs.take(|dir| &dir.touched) {
-            (self.may_checkpoint, self.may_release) = (true, true);
+            self.may_checkpoint = true;
+            self.may_release = true;
         }
         if now >= self.next_full_checkpoint {
             self.next_full_checkpoint = now + self.full_every;

@@ -309,7 +309,8 @@ mod tests {
     #[test]
     fn many_waiters_of_one_connection_cause_one_wake_up_until_it_is_taken() {
         let (signal, wakes) = signal();
-        let (a, b) = (Waiter::new(&signal), Waiter::new(&signal));
+        let a = Waiter::new(&signal);
+        let b = Waiter::new(&signal);
         a.fire();
         a.fire();
         b.fire();
@@ -325,7 +326,8 @@ mod tests {
     fn a_watch_fires_only_when_the_bytes_it_asked_for_are_there() {
         let (signal, _) = signal();
         let wait = FetchWait::new(Waiter::new(&signal), 100);
-        let (mut a, mut b) = (Watches::default(), Watches::default());
+        let mut a = Watches::default();
+        let mut b = Watches::default();
         let key = a.register(Arc::clone(&wait));
         b.register(Arc::clone(&wait));
         let mut fire = Vec::new();

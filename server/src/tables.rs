@@ -83,7 +83,8 @@ impl Host for BrokerHost {
         let Some(broker) = self.broker.upgrade().filter(is_open) else {
             return Vec::new();
         };
-        let (image, me) = (broker.metadata.image(), broker.node_id);
+        let image = broker.metadata.image();
+        let me = broker.node_id;
         let mut topics = Vec::new();
         for topic in image.topics.iter() {
             let overrides = image

@@ -82,7 +82,8 @@ impl Drop for TierStore {
 
 impl ObjectStore for TierStore {
     fn get(&self, path: &str, range: Range<u64>, done: Completion<Option<Bytes>>) {
-        let (store, path) = (self.store.clone(), path.to_owned());
+        let store = self.store.clone();
+        let path = path.to_owned();
         let pool = match range.end - range.start {
             ..=SMALL_READ_BYTES => &self.small_readers,
             _ => &self.readers,
@@ -91,17 +92,20 @@ impl ObjectStore for TierStore {
     }
 
     fn put(&self, path: &str, chunks: Vec<Bytes>, done: Completion<()>) {
-        let (store, path) = (self.store.clone(), path.to_owned());
+        let store = self.store.clone();
+        let path = path.to_owned();
         self.copiers.run(done, move || store.put(&path, chunks));
     }
 
     fn delete(&self, path: &str, done: Completion<()>) {
-        let (store, path) = (self.store.clone(), path.to_owned());
+        let store = self.store.clone();
+        let path = path.to_owned();
         self.copiers.run(done, move || store.delete(&path));
     }
 
     fn list(&self, folder: &str, after: Option<(&str, usize)>, done: Completion<Vec<String>>) {
-        let (store, folder) = (self.store.clone(), folder.to_owned());
+        let store = self.store.clone();
+        let folder = folder.to_owned();
         let after = after.map(|(after, limit)| (after.to_owned(), limit));
         self.copiers.run(done, move || match after {
             Some((after, limit)) => store.list_page(&folder, &after, limit),

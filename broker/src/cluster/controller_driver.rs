@@ -624,7 +624,8 @@ impl ControllerDriver {
         let own = self.controller.node_id();
         if self.cluster_peers.is_some() && self.controller.is_leader() {
             let arrived_at = *posted.arrived_at.get_or_insert(now);
-            let (image, heartbeats) = (self.controller.image(), &self.event_queue.heartbeats);
+            let image = self.controller.image();
+            let heartbeats = &self.event_queue.heartbeats;
             match placements::check(&posted.command, &image, heartbeats, arrived_at, now) {
                 Check::Passed => {}
                 Check::Waiting => return self.leaderless.push(posted),

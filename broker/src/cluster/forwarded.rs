@@ -65,8 +65,10 @@ mod tests {
 
     #[test]
     fn a_command_is_given_up_soon_after_its_controller_was_replaced_and_at_last_in_any_case() {
-        let (mut forwarded, now) = (Forwarded::new(), Instant::now());
-        let (one, two) = (BrokerId(1), BrokerId(2));
+        let mut forwarded = Forwarded::new();
+        let now = Instant::now();
+        let one = BrokerId(1);
+        let two = BrokerId(2);
         let first = forwarded.add(one, "first", now);
         forwarded.add(two, "second", now);
         assert!(forwarded.expire(Some(two), now).is_empty());

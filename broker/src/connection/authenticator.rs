@@ -144,7 +144,8 @@ impl SaslAuthenticator {
     fn handshake(&mut self, caller: &Caller<'_>, frame: BytesMut) -> Option<Reply<Answer>> {
         let (request, version, id) = decode::<SaslHandshakeRequest>(frame)?;
         let is_misplaced = self.exchange.is_some() || (version == 0 && !self.is_unauthenticated());
-        (self.exchange, self.is_bare) = (self.offer.begin(&request.mechanism), version == 0);
+        self.exchange = self.offer.begin(&request.mechanism);
+        self.is_bare = version == 0;
         let code = match self.exchange {
             _ if is_misplaced => ErrorCode::ILLEGAL_SASL_STATE,
             None => ErrorCode::UNSUPPORTED_SASL_MECHANISM,
@@ -265,7 +266,8 @@ impl SaslAuthenticator {
             mechanism,
             until,
         });
-        (self.is_bare, self.frames) = (false, 0);
+        self.is_bare = false;
+        self.frames = 0;
         Ok(lifetime_ms.map_or(0, u64::cast_signed))
     }
 }

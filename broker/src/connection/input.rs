@@ -81,8 +81,10 @@ impl Input {
 
     /// Changes the frame size limit and the memory budget, starting with the next frame.
     pub(super) fn bound(&mut self, frame_bytes_max: u32, memory: &Arc<MemoryBudget>) {
-        (self.frame_bytes_max, self.memory) = (frame_bytes_max, Arc::clone(memory));
-        (self.read_bytes, self.reads) = (READ_BYTES_MIN, None);
+        self.frame_bytes_max = frame_bytes_max;
+        self.memory = Arc::clone(memory);
+        self.read_bytes = READ_BYTES_MIN;
+        self.reads = None;
     }
 
     /// Returns the buffer to read into. It always has spare capacity.
@@ -141,7 +143,8 @@ impl Input {
         };
         let whole = FRAME_LEN_BYTES + len;
         if self.small.len() >= whole {
-            (self.frame, self.spare) = (None, None);
+            self.frame = None;
+            self.spare = None;
             self.small.advance(FRAME_LEN_BYTES);
             return Ok(Some(self.small.split_to(len)));
         }
@@ -252,7 +255,8 @@ impl Input {
     /// Releases unused buffer memory. Called when nothing has been received for a while.
     pub(super) fn release(&mut self) {
         self.read_bytes = READ_BYTES_MIN;
-        (self.reads, self.spare) = (None, None);
+        self.reads = None;
+        self.spare = None;
         self.full_bytes = None;
         if self.small.capacity() > 2 * self.small.len() {
             self.small = BytesMut::from(&self.small[..]);

@@ -55,11 +55,10 @@ pub(super) fn dead_letters_waiting(broker: &Broker) -> u64 {
 pub(super) fn blocked_dead_letters(broker: &Broker) -> Option<Problem> {
     let blocked = broker.shares.all().into_iter().filter_map(|share| {
         let obstacle = share.dead_letter_backlog().obstacle?;
-        let (group, log) = (
-            crate::security::audit::bounded(&share.key.group),
-            &share.log,
-        );
-        let (topic, index) = (&log.topic, log.index);
+        let group = crate::security::audit::bounded(&share.key.group);
+        let log = &share.log;
+        let topic = &log.topic;
+        let index = log.index;
         Some(format!(
             "group {group} on {topic}-{index} waits for topic {obstacle}"
         ))

@@ -67,7 +67,8 @@ fn replica(broker: &Broker, partition: &Partition, now: Instant) -> Option<Tiere
     if !view.config.tiering.is_enabled && remote_objects == 0 {
         return None;
     }
-    let (status, of) = (&broker.tier.status, partition.key());
+    let status = &broker.tier.status;
+    let of = partition.key();
     Some(TieredReplica {
         topic: partition.topic.to_string(),
         partition: partition.index,
@@ -93,7 +94,8 @@ fn hosted(broker: &Broker, (id, _): PartitionId) -> Option<Arc<HostedTopic>> {
 
 pub(super) fn problems(broker: &Broker, now: Instant) -> impl Iterator<Item = Problem> {
     let name = |of: PartitionId| Some(format!("{}-{}", hosted(broker, of)?.name, of.1));
-    let (mut failing, mut damaged) = (BTreeMap::new(), BTreeSet::new());
+    let mut failing = BTreeMap::new();
+    let mut damaged = BTreeSet::new();
     let mut obstacles = BTreeMap::new();
     for problem in broker.tier.status.problems() {
         let Some(name) = name(problem.partition) else {

@@ -153,7 +153,8 @@ fn a_start_that_finds_no_descriptor_for_a_log_tries_it_again_after_the_others() 
         let partition = test.replicas.partitions.get("t", partition);
         partition.unwrap().close().unwrap();
     }
-    let (disks, image) = (test.disks.clone(), test.image());
+    let disks = test.disks.clone();
+    let image = test.image();
     drop(test);
     disks[0].crash(Crash::Process);
     let scarce = Injection::once(Operation::Open, InjectedError::TooManyOpenFiles);

@@ -70,7 +70,8 @@ fn a_partition_that_moves_away_and_back_is_in_one_directory_with_all_its_records
     test.create_topic("t", 1);
     for (count, to) in [1, 0, 1].into_iter().enumerate() {
         produce(&test, 0, b"before");
-        let (partition, dirs) = (test.partition("t", 0), &test.replicas.log_dirs);
+        let partition = test.partition("t", 0);
+        let dirs = &test.replicas.log_dirs;
         let dir = dirs.iter().nth(to).unwrap();
         test.replicas.mover.ask(&partition, dir).unwrap();
         test.run_mover();

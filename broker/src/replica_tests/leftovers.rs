@@ -87,7 +87,8 @@ fn put(test: &TestBroker, keys: std::ops::Range<u8>, value: u8) {
     for key in keys {
         let mut batch = BatchBuilder::new();
         batch.append(1, Some(&[key]), Some(&[value]), &[]);
-        let (partition, batch) = (test.partition("t", 0), batch.build().unwrap());
+        let partition = test.partition("t", 0);
+        let batch = batch.build().unwrap();
         partition.append(batch, (test.now, 1), None).unwrap();
         test.sync("t", 0);
     }
@@ -110,7 +111,8 @@ fn compact(test: &TestBroker) {
 fn records(test: &TestBroker) -> Vec<(u8, u8)> {
     let partition = test.partition("t", 0);
     let marks = partition.marks().unwrap();
-    let (mut offset, end) = (marks.log_start_offset, marks.log_end_offset);
+    let mut offset = marks.log_start_offset;
+    let end = marks.log_end_offset;
     let mut found = Vec::new();
     while offset < end {
         let read = partition.with_log(|log| log.read(offset, 1, end, true));

@@ -80,7 +80,8 @@ fn starting() -> (TestBroker, Recovery) {
     }
     delete_before(&test, 1, 2);
     delete_before(&test, 2, 3);
-    let (disks, image) = (test.disks.clone(), test.image());
+    let disks = test.disks.clone();
+    let image = test.image();
     drop(test);
     disks[0].crash(Crash::PowerLossOfAllUnsynced);
     TestBroker::starting(&disks, image)
@@ -142,7 +143,8 @@ fn who_read_an_end_that_a_power_cut_took_is_told_where_the_log_ended() {
     );
     // Simulate the effect of a broker registration on the metadata.
     test.bump_leader_epochs();
-    let (disks, image) = (test.disks.clone(), test.image());
+    let disks = test.disks.clone();
+    let image = test.image();
     drop(test);
     disks[0].crash(Crash::PowerLossOfAllUnsynced);
     let test = TestBroker::recovered(&disks, image);
@@ -178,7 +180,8 @@ fn groups_wait_for_their_log_and_the_logs_of_groups_come_first() {
         .with_topics(vec![topic]);
     let committed = test.call(8, commit.clone());
     assert_eq!(committed.topics[0].partitions[0].error_code, 0);
-    let (disks, image) = (test.disks.clone(), test.image());
+    let disks = test.disks.clone();
+    let image = test.image();
     drop(test);
     disks[0].crash(Crash::PowerLossOfAllUnsynced);
 

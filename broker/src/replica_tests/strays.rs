@@ -40,7 +40,8 @@ fn moved_to(broker: i32, topic_id: TopicId, epoch: i32) -> MetadataRecord {
 
 /// Kills the broker, changes its metadata, and starts it again.
 fn restart(test: TestBroker, change: impl FnOnce(&mut MetadataImage)) -> TestBroker {
-    let (disks, mut image) = (test.disks.clone(), MetadataImage::clone(&test.image()));
+    let disks = test.disks.clone();
+    let mut image = MetadataImage::clone(&test.image());
     drop(test);
     disks[0].crash(Crash::Process);
     change(&mut image);

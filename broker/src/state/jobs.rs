@@ -195,7 +195,8 @@ impl Jobs {
             Work::New(queries) => queries,
             Work::Ticket(ticket) => {
                 if let Some(job) = self.inner.lock().by_ticket.get_mut(&ticket) {
-                    (job.asked_at, job.waiter) = (asked_at, waiter);
+                    job.asked_at = asked_at;
+                    job.waiter = waiter;
                 }
                 return Ok(ticket);
             }

@@ -29,7 +29,8 @@ pub(crate) fn needs_waiting<T>(answer: &Result<T, Refusal>) -> bool {
 
 impl Hosted<'_> {
     pub(super) fn read_tier(&self, from: &ReadFrom) -> Result<PartitionRead, Refusal> {
-        let (tier, partition) = (&self.states.tier, self.partition);
+        let tier = &self.states.tier;
+        let partition = self.partition;
         let read_local = || partition.read(from);
         let read = self.waiting(|waits| tier.read_blocking(partition, from, read_local, waits))?;
         read.map(ottla_tier::detached).map_err(refusal)

@@ -74,7 +74,8 @@ mod tests {
     }
 
     fn finalize(image: &mut MetadataImage, Level(level): Level) {
-        let (name, epoch) = (OTTLA_VERSION.into(), 0);
+        let name = OTTLA_VERSION.into();
+        let epoch = 0;
         image.apply(&MetadataRecord::Feature { name, level, epoch });
     }
 
@@ -83,7 +84,8 @@ mod tests {
         let mut image = MetadataImage::empty();
         finalize(&mut image, level);
         for n in 0..2 {
-            let (topic_id, name) = (id(n), n.to_string().into());
+            let topic_id = id(n);
+            let name = n.to_string().into();
             image.apply(&MetadataRecord::Topic { topic_id, name });
         }
         for (broker, epoch) in [(BrokerId(1), 0), (BrokerId(2), 7)] {

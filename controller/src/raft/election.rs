@@ -112,7 +112,8 @@ mod tests {
                 })
                 .collect::<Vec<_>>()
         };
-        let (one, two) = (timeouts(1), timeouts(2));
+        let one = timeouts(1);
+        let two = timeouts(2);
         assert!(
             one.iter()
                 .chain(&two)

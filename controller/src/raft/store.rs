@@ -375,7 +375,8 @@ fn readable_snapshots(
             (Err(error @ ControllerError::Damaged { .. }), found) => {
                 tracing::warn!(%error, "a metadata snapshot is damaged; renaming it to *.damaged");
                 state::set_aside(disk, *index)?;
-                (newest, failure) = (found, error);
+                newest = found;
+                failure = error;
             }
             // A snapshot written by another release is not damaged, so do not fall back to an older
             // one.

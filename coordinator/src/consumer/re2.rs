@@ -215,7 +215,8 @@ impl<'p> Reader<'p> {
                 // These flags affect only line handling and match preference.
                 Some('m' | 's' | 'U') => {}
                 Some('-') if to => {
-                    (to, is_complete) = (false, false);
+                    to = false;
+                    is_complete = false;
                     continue;
                 }
                 Some(end @ (':' | ')')) if is_complete => return Ok(end == ':'),

@@ -114,7 +114,9 @@ impl GroupCoordinator {
         request: &ShareHeartbeat,
         is_resumed: bool,
     ) -> Result<ShareHeartbeatStep, Refusal> {
-        let (id, member_id, now_ms) = (&*request.group, &request.member_id, context.now_ms);
+        let id = &*request.group;
+        let member_id = &request.member_id;
+        let now_ms = context.now_ms;
         self.check_share_available(id, now_ms)?;
         let new;
         let group = match self.shares.get(id) {
@@ -196,7 +198,8 @@ impl GroupCoordinator {
         request: &ShareHeartbeat,
     ) -> Result<ShareHeartbeatStep, Refusal> {
         self.check_share_member(request)?;
-        let (id, member_id) = (&request.group, &request.member_id);
+        let id = &request.group;
+        let member_id = &request.member_id;
         self.remove_share_member(context, id, member_id)?;
         context.note_rebalance(
             id,

@@ -167,7 +167,8 @@ impl GroupCoordinator {
             return self.write(context, &records);
         }
         let mut states = group.states.clone();
-        let (mut deleted, mut kept) = (BTreeSet::new(), BTreeSet::new());
+        let mut deleted = BTreeSet::new();
+        let mut kept = BTreeSet::new();
         for ((key, request), has_succeeded) in change.requests.iter().zip(succeeded) {
             match (request, is_current, has_succeeded) {
                 (StateRequest::Delete, true, true) => drop(deleted.insert(key.topic_id)),

@@ -197,7 +197,9 @@ fn encode_current(current: &ShareCurrentValue) -> Bytes {
 }
 
 fn decode_current(reader: &mut Reader<'_>) -> Result<ShareCurrentValue, RecordError> {
-    let (epoch, previous_epoch, _state) = (reader.i32()?, reader.i32()?, reader.i8()?);
+    let epoch = reader.i32()?;
+    let previous_epoch = reader.i32()?;
+    let _state = reader.i8()?;
     Ok(ShareCurrentValue {
         epoch,
         previous_epoch,

@@ -308,7 +308,8 @@ fn task_set(
 ) -> Result<TaskSet, DecodeError> {
     let mut set = TaskSet::default();
     for _ in 0..reader.array_len(true, 3)? {
-        let (id, partitions) = (reader.string(true)?, numbers(reader)?);
+        let id = reader.string(true)?;
+        let partitions = numbers(reader)?;
         let mut epochs = Vec::new();
         reader.tagged_fields(|tag, field| {
             if tag == ASSIGNMENT_EPOCHS_TAG {
@@ -356,7 +357,8 @@ fn encode_current(current: &CurrentTasks) -> Bytes {
 }
 
 fn decode_current(reader: &mut Reader<'_>) -> Result<CurrentTasks, RecordError> {
-    let (epoch, previous_epoch) = (reader.i32()?, reader.i32()?);
+    let epoch = reader.i32()?;
+    let previous_epoch = reader.i32()?;
     let state = match reader.i8()? {
         1 => TaskState::Stable,
         3 => TaskState::Unreleased,
@@ -375,7 +377,8 @@ fn decode_current(reader: &mut Reader<'_>) -> Result<CurrentTasks, RecordError> 
             known.extend(partitions.iter().copied().zip(epochs));
         }
     };
-    let (assigned, revoking) = (tasks(reader, &mut note)?, tasks(reader, &mut note)?);
+    let assigned = tasks(reader, &mut note)?;
+    let revoking = tasks(reader, &mut note)?;
     reader.skip_tagged_fields()?;
     Ok(CurrentTasks {
         epoch,

@@ -89,7 +89,8 @@ impl StreamsGroup {
             records.push(StreamsRecord::GroupEpoch(Some(epoch.clone())));
         }
 
-        let (now_ms, delay_ms) = (heartbeat.now_ms, heartbeat.settings.initial_delay_ms);
+        let now_ms = heartbeat.now_ms;
+        let delay_ms = heartbeat.settings.initial_delay_ms;
         let initial_delay_ms = if self.is_empty() && !self.initial_delay_ms.contains(&now_ms) {
             now_ms..now_ms.saturating_add(i64::from(delay_ms))
         } else {
@@ -104,7 +105,8 @@ impl StreamsGroup {
                 let (changes, target) =
                     self.plan_targets(heartbeat, &layout, (former_id, &member), epoch.epoch);
                 records.extend(changes);
-                (target_epoch, new_target) = (epoch.epoch, Some(target));
+                target_epoch = epoch.epoch;
+                new_target = Some(target);
             }
         }
 
@@ -156,7 +158,8 @@ impl StreamsGroup {
         let mut records = Vec::new();
         if before.current.epoch == STATIC_LEAVE_EPOCH {
             // A static member returns, and takes over the tasks and the target of its former id.
-            (member.current.epoch, member.current.previous_epoch) = (0, 0);
+            member.current.epoch = 0;
+            member.current.previous_epoch = 0;
             records.extend(tombstones(former_id));
             records.push(member.record(id));
             records.extend(self.targets.get(former_id).map(|it| target_record(id, it)));
@@ -223,7 +226,8 @@ impl StreamsGroup {
         heartbeat: &Heartbeat<'_>,
         plan: &Plan,
     ) -> Result<StreamsHeartbeatReply, Refusal> {
-        let (request, now_ms) = (heartbeat.request, heartbeat.now_ms);
+        let request = heartbeat.request;
+        let now_ms = heartbeat.now_ms;
         let id = request.member_id.as_str();
         let timing = &heartbeat.settings.timing;
         self.layout = Some((heartbeat.topics.version(), Arc::clone(&plan.layout)));

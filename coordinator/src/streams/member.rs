@@ -52,7 +52,8 @@ impl Member {
     /// Accepts the previous epoch too if the member has only tasks that are assigned to it: it has
     /// merely missed the last response.
     fn check_epoch(&self, request: &StreamsHeartbeat) -> Result<(), Refusal> {
-        let (sent, current) = (request.member_epoch, &self.current);
+        let sent = request.member_epoch;
+        let current = &self.current;
         let missed_response = || {
             let owned = request.owned.as_ref();
             sent < current.epoch
@@ -103,7 +104,8 @@ impl StreamsGroup {
         &self,
         request: &StreamsHeartbeat,
     ) -> Result<Option<(&String, &Member)>, Refusal> {
-        let (id, is_joining) = (&request.member_id, request.member_epoch == 0);
+        let id = &request.member_id;
+        let is_joining = request.member_epoch == 0;
         let by_id = self.members.get_key_value(id);
         let is_instance =
             |(_, member): &(&String, &Member)| member.metadata.instance_id == request.instance_id;

@@ -42,7 +42,8 @@ pub(super) fn reconcile<'a>(
     if member.is_reconciled_to(goal.epoch) || (is_unrevoked && goal.still_has(&current.revoking)) {
         return None;
     }
-    let (has, target) = (&current.assigned, goal.target);
+    let has = &current.assigned;
+    let target = goal.target;
     let taken = taken_by_others(member, others, target);
     let is_free = |task: Task<'_>| !taken.contains(&task);
     let stays = |task: Task<'_>| target.standby.contains(task) || target.active.contains(task);

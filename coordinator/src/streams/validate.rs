@@ -78,7 +78,8 @@ fn problem_of(part: &Subtopology) -> Option<String> {
     let repartitioned = &part.repartition_source_topics;
     let fixed = part.changelog_topics.iter().find(|it| it.partitions != 0);
     if let Some(topic) = fixed.or_else(|| repartitioned.iter().find(|it| it.partitions < 0)) {
-        let (name, count) = (&topic.name, topic.partitions);
+        let name = &topic.name;
+        let count = topic.partitions;
         return Some(format!(
             "may not set the partition count of {name} to {count}"
         ));

@@ -339,7 +339,8 @@ impl Builder<'_> {
             roles.is_none_or(|roles| roles.iter().any(|one| one == role))
         };
         let replication = &mut config.replication;
-        (replication.is_broker, replication.is_controller) = (has("broker"), has("controller"));
+        replication.is_broker = has("broker");
+        replication.is_controller = has("controller");
     }
 
     /// Resolves the metadata quorum. Without voters, the node forms a quorum by itself.

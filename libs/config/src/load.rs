@@ -169,7 +169,8 @@ impl Sources {
             let is_reported = |key: &str| errors.iter().any(|error| error.key == key);
             validated.errors.retain(|error| !is_reported(&error.key));
             errors.append(&mut validated.errors);
-            (validated.config, validated.errors) = (None, errors);
+            validated.config = None;
+            validated.errors = errors;
         }
         Ok((validated, written))
     }

@@ -91,7 +91,8 @@ impl HistogramSnapshot {
             if rank < count {
                 return Some(lower + (upper - lower) * rank / count);
             }
-            (rank, lower) = (rank - count, upper);
+            rank = rank - count;
+            lower = upper;
         }
         (self.count() > 0).then_some(lower)
     }

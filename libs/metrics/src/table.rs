@@ -1067,7 +1067,8 @@ pub const METRICS: &[Metric] = &[
          `disk`, or a download from the `store`. Read-ahead counts as a download.",
         Labeled(&["topic", "source"], |gathered, samples| {
             for replicas in tiered_topics(gathered) {
-                let (topic, reads) = (&replicas[0].topic, || replicas.iter().map(|it| it.reads));
+                let topic = &replicas[0].topic;
+                let reads = || replicas.iter().map(|it| it.reads);
                 samples.add_count(&[topic, "memory"], reads().map(|it| it.memory_bytes).sum());
                 samples.add_count(&[topic, "disk"], reads().map(|it| it.disk_bytes).sum());
                 samples.add_count(&[topic, "store"], reads().map(|it| it.store_bytes).sum());

@@ -84,7 +84,8 @@ impl Resolver {
         let mut state = name.state.lock();
         let is_recent = |at: Instant| at.elapsed() < self.reused_for;
         if state.running_since.is_none() && !state.finished_at.is_some_and(is_recent) {
-            let (lookup, name) = (Arc::clone(&self.lookup), Arc::clone(&name));
+            let lookup = Arc::clone(&self.lookup);
+            let name = Arc::clone(&name);
             let host = host.to_owned();
             let thread = std::thread::Builder::new().name("dns".to_owned());
             thread.spawn(move || name.finish(&host, lookup(&host)))?;

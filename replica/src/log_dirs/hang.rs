@@ -214,7 +214,8 @@ mod tests {
     fn who_comes_when_all_places_are_taken_gives_up_in_time() {
         let hang = StallDetector::default();
         hang.bound(2, TIMEOUT);
-        let (first, second) = (hang.enter().unwrap(), hang.enter().unwrap());
+        let first = hang.enter().unwrap();
+        let second = hang.enter().unwrap();
         assert!(hang.enter().is_none());
         drop(first);
         let third = hang.enter().unwrap();
@@ -281,7 +282,8 @@ mod tests {
             threads
                 .into_iter()
                 .for_each(|thread| thread.join().unwrap());
-            let (inside, waiting) = (hang.inside.load(SeqCst), hang.waiting.load(SeqCst));
+            let inside = hang.inside.load(SeqCst);
+            let waiting = hang.waiting.load(SeqCst);
             assert_eq!((inside, waiting), (0, 0));
         });
     }

@@ -262,7 +262,8 @@ mod tests {
     #[test]
     fn a_read_only_disk_is_tried_until_it_takes_a_write() {
         let disk = MemoryDisk::new();
-        let (space, marks) = (Space::default(), DiskMarks::default());
+        let space = Space::default();
+        let marks = DiskMarks::default();
         disk.set_read_only(true);
         space.set_read_only();
         assert!(!space.admits(1));

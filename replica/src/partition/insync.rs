@@ -225,7 +225,8 @@ impl InSync {
             self.led_since = Some(now);
         }
         if assignment.partition_epoch != self.assignment.partition_epoch {
-            (self.proposed, self.unanswered) = (None, None);
+            self.proposed = None;
+            self.unanswered = None;
         }
         if assignment.elr.is_empty() || !assignment.is_led_here() {
             self.clearing_elr_since = None;

@@ -412,7 +412,9 @@ impl PartitionState {
 
     fn start_at(&mut self, offset: Offset) {
         let at = self.log_end.at(offset);
-        (self.log_end, self.flushed, self.high_watermark) = (at, at, at);
+        self.log_end = at;
+        self.flushed = at;
+        self.high_watermark = at;
     }
 
     /// Returns the position up to which this replica has stored records as the durability class

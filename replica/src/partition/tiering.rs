@@ -299,7 +299,8 @@ impl Partition {
             last_fetched_epoch: LeaderEpoch::NONE,
             allows_follower: false,
         };
-        let (mut warmed, mut attempts) = (None, 0);
+        let mut warmed = None;
+        let mut attempts = 0;
         let read = loop {
             match self.read_resident(&from, warmed.take())? {
                 Reading::Found(read) => break read,
@@ -464,7 +465,8 @@ impl Partition {
                 true => Vec::new(),
                 false => lost_markers(inner.log()?, &state, open),
             };
-            let (epoch, from) = (inner.state.leader_epoch(), inner.log()?.log_end_offset());
+            let epoch = inner.state.leader_epoch();
+            let from = inner.log()?.log_end_offset();
             let mut batches = Vec::new();
             for (marker, at) in markers.iter().zip(from.0..) {
                 let mut batch = marker.batch(now_ms).map_err(BadBatchRange::from)?;
@@ -475,7 +477,8 @@ impl Partition {
                 self.append_copies_as_leader(inner, effects, batches, times, &mut done)?;
                 inner.log_mut()?.note_appended(from, now_ms);
             }
-            (inner.is_behind_tier, inner.caught_up_in) = (false, epoch);
+            inner.is_behind_tier = false;
+            inner.caught_up_in = epoch;
             inner.look_for_foreign_transactions();
             self.apply_tier(inner, None, effects);
             self.announce_change(effects);
@@ -510,7 +513,8 @@ impl Inner {
         (epochs, open): (EpochHistory, &[TieredTransaction]),
         now_ms: i64,
     ) -> Result<Option<String>, PartitionError> {
-        let (epoch, offset) = (self.state.leader_epoch(), state.covered_to());
+        let epoch = self.state.leader_epoch();
+        let offset = state.covered_to();
         // Every replica that begins here knows the open transactions, so a later leader notices if
         // their markers are lost once more.
         let producers = TierBoundary::snapshot_of(open, self.is_mirror());

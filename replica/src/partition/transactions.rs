@@ -190,7 +190,8 @@ mod tests {
     fn only_the_first_marker_of_a_transaction_has_its_stamp() {
         let test = TestReplicas::with_config(&[]);
         test.create_topic("t", 1);
-        let (partition, now) = (test.partition("t", 0), test.replicas.clock.now());
+        let partition = test.partition("t", 0);
+        let now = test.replicas.clock.now();
         let told = [(0, 100, 110), (1, 100, 900), (2, 100, 950), (2, 990, 995)];
         let written = (0..)
             .zip(told)

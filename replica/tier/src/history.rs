@@ -134,7 +134,8 @@ impl Tier {
         let Some(offsets) = partition.tiered_offsets(Isolation::State)? else {
             return Ok(());
         };
-        let (first, last) = (offsets.start, Offset(offsets.end.0 - 1));
+        let first = offsets.start;
+        let last = Offset(offsets.end.0 - 1);
         if partition.append_times(&[last])? != [None] {
             return Ok(());
         }

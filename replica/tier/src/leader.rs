@@ -208,7 +208,8 @@ impl<'a> Leader<'a> {
             let largest = |of: fn(&index::Entry) -> i64| entries.iter().map(of).fold(-1, i64::max);
             let largest_timestamp = largest(|entry| entry.largest_timestamp);
             let appended_ms = largest(|entry| entry.appended_ms);
-            let (from, end) = (entries[0].from, largest(index::Entry::end));
+            let from = entries[0].from;
+            let end = largest(index::Entry::end);
             let nonce = self.tier.nonce();
             let encoded = index::encode(&Page { nonce, entries }, version, from, false);
             root.pages.push(PageRef {

@@ -136,7 +136,8 @@ impl Tier {
         let head = Arc::clone(head);
         let mut next = 0;
         std::iter::from_fn(move || {
-            let (first, start) = (next, head.get(next)?.bytes.start);
+            let first = next;
+            let start = head.get(next)?.bytes.start;
             let fits = |piece: &&PieceLayout| piece.bytes.end - start <= chunk_bytes;
             next += head[first..].iter().take_while(fits).count().max(1);
             Some(Chunk {
@@ -265,7 +266,8 @@ impl Tier {
     /// Puts an index object that this broker has written into the cache.
     pub(crate) fn remember(&self, of: PartitionId, name: IndexName, value: Value) {
         let wanted = Wanted::Index(name);
-        let (key, now) = (wanted.key(of), self.clock.now());
+        let key = wanted.key(of);
+        let now = self.clock.now();
         let mut cache = self.cache.lock();
         if !cache.knows(&key)
             && let Some(reservation) =
@@ -316,7 +318,8 @@ impl Tier {
     /// allows none now, or if another thread has just started it.
     fn start_load(&self, of: PartitionId, wanted: Wanted, waker: Option<&Waker>) -> bool {
         let config = &self.config().tier;
-        let (key, now) = (wanted.key(of), self.clock.now());
+        let key = wanted.key(of);
+        let now = self.clock.now();
         let size_bytes = wanted.bytes().end - wanted.bytes().start;
         let is_chunk = matches!(wanted, Wanted::Chunk(..));
         let rate = config.fetch_bytes_per_second.filter(|_| is_chunk);

@@ -141,7 +141,8 @@ impl ManagerTask {
             let tier = Arc::clone(&self.tier);
             self.jobs.push(Box::pin(async move {
                 let result = tier.maintain(&partition, &mut upkeep).await;
-                let (id, now) = (partition.key(), tier.clock.now());
+                let id = partition.key();
+                let now = tier.clock.now();
                 tier.status
                     .note(id, Activity::Maintaining, result.as_ref().err(), now);
                 Ended::Partition(partition, upkeep, result.unwrap_or(false))
@@ -262,7 +263,8 @@ impl Tier {
         let is_new = std::mem::replace(&mut upkeep.led_in, epoch) != epoch;
         if is_new {
             upkeep.has_outcomes = false;
-            (upkeep.sweep, upkeep.next_sweep) = (None, None);
+            upkeep.sweep = None;
+            upkeep.next_sweep = None;
             // The requests of the previous leader may still be under way.
             upkeep.last_sweep_after = Some(self.clock.now() + timeout * 2);
         }
@@ -286,7 +288,8 @@ impl Tier {
         let has_index = leader.state().index.root.is_some();
         if Leader::must_drop(view) {
             leader.drop_tier().await?;
-            (upkeep.sweep, upkeep.next_sweep) = (None, None);
+            upkeep.sweep = None;
+            upkeep.next_sweep = None;
             return Ok(true);
         }
         let is_first_sweep = upkeep.next_sweep.is_none() && has_index;
@@ -315,7 +318,8 @@ impl Tier {
             && !Leader::is_ahead_of_metadata(view)
         {
             leader.drop_tier().await?;
-            (upkeep.sweep, upkeep.next_sweep) = (None, None);
+            upkeep.sweep = None;
+            upkeep.next_sweep = None;
             return Ok(true);
         }
         let mut merged = Ok(());

@@ -219,10 +219,12 @@ impl Tier {
 
     /// Reports offsets below the local start for which the index has no object.
     pub(crate) fn gap(&self, of: PartitionId, offsets: Range<i64>) -> TierError {
-        let (first, last) = (offsets.start, offsets.end - 1);
+        let first = offsets.start;
+        let last = offsets.end - 1;
         let text = format!("neither this broker's disk nor the tier has offsets {first} to {last}");
         let error = TierError::Damaged(text.into());
-        let (gap, now) = (Suspect::Gap(offsets), self.clock.now());
+        let gap = Suspect::Gap(offsets);
+        let now = self.clock.now();
         self.status.note_read(of, gap, Some(&error), now);
         error
     }
@@ -299,7 +301,8 @@ impl Tier {
                 entry.end()
             };
             let end = ready!(self.poll_entry((of, root), next, Waker::noop(), load))?;
-            (next, heads) = (end.unwrap_or(offsets.end), heads - 1);
+            next = end.unwrap_or(offsets.end);
+            heads = heads - 1;
         }
         Poll::Ready(Ok(()))
     }

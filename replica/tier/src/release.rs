@@ -65,7 +65,8 @@ impl Tier {
             stored.extend(self.stored_names(of, run).await?);
         }
         let gap = |offsets: Range<i64>| {
-            let (first, last) = (offsets.start, offsets.end - 1);
+            let first = offsets.start;
+            let last = offsets.end - 1;
             let text = format!("the tier has no object for offsets {first} to {last}");
             let error = TierError::Damaged(text.into());
             Some(Lack { offsets, error })

@@ -129,7 +129,8 @@ impl Search<'_> {
     }
 
     async fn in_object(&mut self, entry: &Entry) -> Result<(), TierError> {
-        let (tier, of) = (self.tier, self.of);
+        let tier = self.tier;
+        let of = self.of;
         let from = Offset(entry.from.max(self.offsets.start));
         let limits = tier.config().record_limits;
         let timestamp = match self.by {

@@ -198,7 +198,9 @@ impl Tier {
     /// Forgets the partitions that have no tiered replica here, and the failed downloads that no
     /// reader has repeated.
     pub(crate) fn prune_status(&self, now: Instant) {
-        let (image, config, status) = (self.metadata.image(), self.config(), &self.status);
+        let image = self.metadata.image();
+        let config = self.config();
+        let status = &self.status;
         let is_tiered = |(id, index): &PartitionId| {
             let topic = self.partitions.topic_by_id(*id);
             let replica = topic.as_ref().filter(|it| !it.is_hidden());

@@ -162,7 +162,8 @@ mod tests {
     #[test]
     fn a_closed_connection_makes_room_for_the_next() {
         let admission = admission(2, 1, 100);
-        let (a, b) = ("10.0.0.1".parse().unwrap(), "10.0.0.2".parse().unwrap());
+        let a = "10.0.0.1".parse().unwrap();
+        let b = "10.0.0.2".parse().unwrap();
         let first = admission.admit(a).unwrap();
         assert_eq!(admission.admit(a).unwrap_err(), Refused::PerIp);
         let _second = admission.admit(b).unwrap();

@@ -101,6 +101,7 @@ impl JwksRefresher {
                 self.keys.rules.keys
             );
         }
-        (self.asked, self.is_failing) = (RealClock.now(), fetched.is_err());
+        self.asked = RealClock.now();
+        self.is_failing = fetched.is_err();
     }
 }

@@ -45,7 +45,8 @@ impl Piece {
         if let Some(AppendTimeMetadata { spans, .. }) = &mut self.append_metadata {
             spans.retain(|span| (span.from >= from || span.end > from) && span.from < end);
             for span in spans {
-                (span.from, span.end) = (span.from.max(from), span.end.min(end));
+                span.from = span.from.max(from);
+                span.end = span.end.min(end);
             }
         }
     }
@@ -335,7 +336,8 @@ fn has_valid_offsets(piece: &Piece) -> bool {
         if !(next..piece.offsets.end).contains(&base) || end <= base.max(piece.offsets.start) {
             return false;
         }
-        (next, size_bytes) = (end, size_bytes + batch.size_bytes());
+        next = end;
+        size_bytes = size_bytes + batch.size_bytes();
     }
     size_bytes == piece.batches.len()
 }

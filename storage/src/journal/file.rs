@@ -103,7 +103,8 @@ impl JournalFile {
 
     /// Starts a new generation, which durably invalidates the blocks in the file.
     pub(super) fn restart(&mut self, identity: Identity) -> io::Result<()> {
-        (self.identity, self.position) = (identity, 0);
+        self.identity = identity;
+        self.position = 0;
         let mut first = Block::default();
         first.clear();
         match self.append(&mut first, 0) {

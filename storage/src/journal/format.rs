@@ -69,7 +69,8 @@ impl Block {
             let mut larger = vec![0; len + len / 2 + 2 * PAGE_BYTES];
             let start = larger.as_ptr().addr().wrapping_neg() % PAGE_BYTES;
             larger[start..][..self.len].copy_from_slice(&self.buffer[self.start..][..self.len]);
-            (self.buffer, self.start) = (larger, start);
+            self.buffer = larger;
+            self.start = start;
         }
         let from = std::mem::replace(&mut self.len, len);
         &mut self.buffer[self.start..][from..len]

@@ -219,7 +219,8 @@ impl<'a> Replay<'a> {
 
     /// Sorts the journal's files into current, stale and missing ones.
     fn find_files(&mut self) -> io::Result<()> {
-        let (disk, replayed) = (self.disk, &mut self.replayed);
+        let disk = self.disk;
+        let replayed = &mut self.replayed;
         let current = Run::read(disk)?;
         let existing = files_in_order(disk)?;
         for path in existing.iter().copied() {
@@ -267,7 +268,8 @@ impl<'a> Replay<'a> {
         }
         let agrees = |(found, wanted): (&u8, &u8)| found == wanted || *found == 0;
         let differs_at = found.iter().zip(batches).position(|pair| !agrees(pair));
-        let (disk, known) = (self.disk, &mut self.superseded);
+        let disk = self.disk;
+        let known = &mut self.superseded;
         let is_superseded = match differs_at {
             Some(at) => known.are_replaced(disk, &*file, place, batches, at)?,
             None => read < batches.len() && known.are_compacted(disk, place, batches)?,

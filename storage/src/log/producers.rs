@@ -318,7 +318,8 @@ impl Producers {
     ) -> Option<AbortedTransaction> {
         if header.is_transactional() && !header.is_control() {
             let entry = self.entry(header, written_ms);
-            (entry.coordinator_epoch, entry.ring_len) = (FOREIGN, 0);
+            entry.coordinator_epoch = FOREIGN;
+            entry.ring_len = 0;
             let first = *entry
                 .current_transaction_first_offset
                 .get_or_insert(header.base_offset);

@@ -211,7 +211,8 @@ impl Log {
             let takes = left > 0;
             sparse_bytes += u64::from(place.segment.size_bytes);
             if takes && (place.end > self.sparse_to || sparse_bytes >= SPARSE_BYTES_MAX) {
-                (left, sparse_bytes) = (left - 1, 0);
+                left = left - 1;
+                sparse_bytes = 0;
             }
             takes
         })

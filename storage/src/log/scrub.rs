@@ -200,7 +200,8 @@ impl ScrubWork {
                 offsets: (expected, end),
                 fault,
             });
-            (scan.position, scan.expected) = (until, end);
+            scan.position = until;
+            scan.expected = end;
         }
         scan.release_view();
         self.leave(&step)?;

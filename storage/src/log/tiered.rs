@@ -42,7 +42,8 @@ impl TierBoundary {
     pub fn snapshot_of(open: &[TieredTransaction], is_mirror: bool) -> Vec<u8> {
         let mut producers = Producers::default();
         for one in open {
-            let (id, epoch) = (one.marker.producer_id, one.marker.producer_epoch);
+            let id = one.marker.producer_id;
+            let epoch = one.marker.producer_epoch;
             producers.add_open(id, epoch, one.first_offset, is_mirror);
         }
         snapshot::encode(&producers)

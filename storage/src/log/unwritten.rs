@@ -98,7 +98,8 @@ mod tests {
     #[test]
     fn the_lowest_refused_sequence_counts_in_whatever_order_batches_are_refused() {
         for [first, second, third] in [[0, 1, 2], [i32::MAX - 1, i32::MAX, 0]] {
-            let (mut firsts, known) = (UnwrittenFirsts::default(), Producers::default());
+            let mut firsts = UnwrittenFirsts::default();
+            let known = Producers::default();
             let is_taken = |firsts: &UnwrittenFirsts| {
                 [first, second, third].map(|one| firsts.check(&header(0, one), &known).is_ok())
             };
@@ -112,7 +113,8 @@ mod tests {
 
     #[test]
     fn a_new_epoch_begins_with_its_own_first_batch_and_an_old_one_does_not_come_back() {
-        let (mut firsts, known) = (UnwrittenFirsts::default(), Producers::default());
+        let mut firsts = UnwrittenFirsts::default();
+        let known = Producers::default();
         for (epoch, sequence) in [(0, 5), (0, 6), (1, 0), (1, 1), (0, 7)] {
             firsts.note(&header(epoch, sequence), &known);
         }

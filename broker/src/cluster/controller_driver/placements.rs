@@ -68,7 +68,9 @@ mod tests {
     fn a_plan_waits_until_its_new_broker_has_answered_or_is_fenced() {
         let test = TestBroker::new();
         test.create_topic("t", 1);
-        let (me, new, start) = (BrokerId(1), BrokerId(2), test.now);
+        let me = BrokerId(1);
+        let new = BrokerId(2);
+        let start = test.now;
         let first = test.image().brokers.get(me).unwrap().clone();
         let with_new_broker = |fenced| {
             let mut image = MetadataImage::clone(&test.image());

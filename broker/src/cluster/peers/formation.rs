@@ -213,7 +213,8 @@ mod tests {
             let voters = founding.voters.clone().unwrap();
             founding.decide(&voters, &greetings(said), Duration::from_millis(ms))
         };
-        let (founds, member) = (Some(Formation::Found(None)), MembershipState::Member);
+        let founds = Some(Formation::Found(None));
+        let member = MembershipState::Member;
         for (key, value) in [(STATIC, "1@localhost:9093"), (BOOTSTRAP, "localhost:9093")] {
             let mut config = config(key, value, 9093);
             assert_eq!(decide(&config, &[], 1_100), None);

@@ -247,7 +247,9 @@ mod tests {
             PeerMessage::Greeting(Box::new(greeting.clone())).frame(),
             raft_frame(b"message"),
         ];
-        let (mut input, mut has_greeted, mut seen) = (BytesMut::new(), false, Vec::new());
+        let mut input = BytesMut::new();
+        let mut has_greeted = false;
+        let mut seen = Vec::new();
         for byte in sent.concat() {
             input.put_u8(byte);
             match next_frame(&mut input, has_greeted).unwrap() {

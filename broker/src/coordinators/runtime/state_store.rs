@@ -162,7 +162,8 @@ impl StoreUpdater {
         if now < due {
             return Some(due);
         }
-        (inner.due, inner.retry_at) = (None, None);
+        inner.due = None;
+        inner.retry_at = None;
         self.changed.store(false, Ordering::Release);
         if self.catch_up(&mut inner, partitions, (now, now_ms)) {
             return None;

@@ -55,7 +55,8 @@ pub fn handle(
         deleted.for_each(|result| *result = error);
         results
     });
-    let (steps, metrics) = (Steps::of(ctx), Arc::clone(&ctx.broker.metrics));
+    let steps = Steps::of(ctx);
+    let metrics = Arc::clone(&ctx.broker.metrics);
     results.then(ctx.now, move |mut results, now| {
         let shares = changes
             .iter()

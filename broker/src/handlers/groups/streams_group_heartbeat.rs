@@ -117,7 +117,8 @@ fn explain_refusals(response: CreateTopicsResponse) -> String {
     let topics = response.topics.iter();
     let refused = topics.filter(|topic| !harmless.contains(&ErrorCode(topic.error_code)));
     let explained = refused.take(EXPLAINED_MAX).map(|topic| {
-        let (name, why) = (&topic.name.0, topic.error_message.as_deref());
+        let name = &topic.name.0;
+        let why = topic.error_message.as_deref();
         format!(
             "; {name} cannot be created: {:.500}",
             why.unwrap_or_default()

@@ -45,7 +45,8 @@ impl TieredTimes {
         let view = tier.is_enabled().then(|| partition.tier_view())??;
         let mut view = Some(view).filter(|view| offset < view.local_start)?;
         view.marks.log_start_offset = view.marks.log_start_offset.max(offset);
-        let (of, by) = (partition.key(), ByTime::AtLeast(0));
+        let of = partition.key();
+        let by = ByTime::AtLeast(0);
         let place = (of, offset);
         let mut known = self.0.lock();
         if let Some(first) = known.times.get(&place) {

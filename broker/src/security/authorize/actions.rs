@@ -75,7 +75,8 @@ pub(super) fn log_dirs(request: &api::AlterReplicaLogDirsRequest) -> impl Iterat
     let strays = request.unknown_tagged_fields.get(&tags::REMOVE_STRAYS_TAG);
     let strays = strays.and_then(|json| serde_json::from_slice::<Vec<StrayFolder>>(json).ok());
     let removals = strays.into_iter().flatten().map(|stray| {
-        let (folder, dir) = (bounded(&stray.folder), bounded(&stray.log_dir));
+        let folder = bounded(&stray.folder);
+        let dir = bounded(&stray.log_dir);
         format!("remove the stray folder {folder} in {dir}")
     });
     removals.chain(moves)
@@ -97,7 +98,8 @@ pub(super) fn elections(request: &api::ElectLeadersRequest) -> impl Iterator<Ite
 pub(super) fn features(request: &api::UpdateFeaturesRequest) -> impl Iterator<Item = String> {
     let verb = verb("set", request.validate_only);
     request.feature_updates.iter().map(move |one| {
-        let (name, level) = (bounded(&one.feature), one.max_version_level);
+        let name = bounded(&one.feature);
+        let level = one.max_version_level;
         format!("{verb} feature {name} to level {level}")
     })
 }

@@ -96,11 +96,9 @@ pub(crate) fn fetch(
     if requester.may(replicate, CLUSTER) {
         return Readable::Everything;
     }
-    (
-        request.replica_id.0,
-        request.session_id,
-        request.session_epoch,
-    ) = (-1, 0, -1);
+    request.replica_id.0 = -1;
+    request.session_id = 0;
+    request.session_epoch = -1;
     Readable::Nothing
 }
 

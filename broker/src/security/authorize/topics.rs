@@ -175,7 +175,8 @@ pub(super) fn create(
             if topic.error_code == ErrorCode::NONE.0 && !requester.has(configs, &topic.name) {
                 topic.topic_config_error_code = configs.code();
                 topic.configs = Some(Vec::new());
-                (topic.num_partitions, topic.replication_factor) = (-1, -1);
+                topic.num_partitions = -1;
+                topic.replication_factor = -1;
             }
         }
         response.topics.extend(refused);

@@ -127,7 +127,8 @@ impl View {
     pub fn end_check(&self, found: Result<Cut, StateError>, now: Instant) {
         let cut = found.map_err(|error| self.fail(&error, now));
         self.change(|inner| {
-            (inner.is_checking, inner.checked_at) = (false, Some(now));
+            inner.is_checking = false;
+            inner.checked_at = Some(now);
             if let Ok(cut) = cut {
                 inner.status = CutStatus::Cut(cut);
             }
@@ -149,7 +150,8 @@ impl View {
         }
         tracing::warn!(view = %self.name, %error, "rejected a view");
         self.change(|inner| {
-            (inner.status, inner.checked_at) = (CutStatus::Refused, Some(now));
+            inner.status = CutStatus::Refused;
+            inner.checked_at = Some(now);
             inner.state = None;
         });
         REFUSED
@@ -192,6 +194,7 @@ impl View {
     /// request rather than immediately.
     pub(super) fn end_keeping(&self) {
         let mut inner = self.inner.lock();
-        (inner.is_kept, inner.state) = (false, None);
+        inner.is_kept = false;
+        inner.state = None;
     }
 }

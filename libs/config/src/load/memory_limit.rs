@@ -57,7 +57,8 @@ impl<'a> Mount<'a> {
             _ => return None,
         };
         let mut place = place.split(' ').skip(3);
-        let (root, point) = (place.next()?, place.next()?);
+        let root = place.next()?;
+        let point = place.next()?;
         Some(Mount { root, point, is_v2 })
     }
 

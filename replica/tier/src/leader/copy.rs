@@ -206,7 +206,8 @@ impl<'a> Leader<'a> {
         self.dissolve_pages(&mut edit, offsets.start).await?;
         let object_bytes = self.tier.config().tier.object_bytes;
         let replaced = edit.root.remove(&offsets);
-        let (mut uploads, mut next) = (VecDeque::new(), from);
+        let mut uploads = VecDeque::new();
+        let mut next = from;
         while next < offsets.end {
             let memory = self.reserve(object_bytes, &mut uploads, &mut edit).await?;
             let (builder, _) = self.read(next..offsets.end, object_bytes, None)?;
@@ -270,16 +271,19 @@ impl<'a> Leader<'a> {
     ) -> Result<(Builder, bool), TierError> {
         let config = self.tier.config();
         let piece_bytes = (config.tier.object_bytes / 16) as u32;
-        let (mut builder, nonce) = (Builder::new(), self.tier.nonce());
+        let mut builder = Builder::new();
+        let nonce = self.tier.nonce();
         let others = expected.into_iter().flatten();
         let mut others = others.flat_map(|piece| batches(&piece.batches));
         let mut is_equal = true;
-        let (mut next, mut size_bytes) = (offsets.start, 0);
+        let mut next = offsets.start;
+        let mut size_bytes = 0;
         while next < offsets.end && size_bytes < max_bytes {
             let wanted = Offset(next)..Offset(offsets.end);
             let (piece, aborted) = self.partition.read_for_tier(wanted, piece_bytes)?;
             self.describe(&piece, &aborted, &mut builder)?;
-            (next, size_bytes) = (piece.offsets.end, size_bytes + piece.batches.len() as u64);
+            next = piece.offsets.end;
+            size_bytes = size_bytes + piece.batches.len() as u64;
             if expected.is_none() {
                 builder.push(piece, nonce);
                 continue;

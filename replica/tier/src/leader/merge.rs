@@ -55,14 +55,15 @@ impl Leader<'_> {
         let size_bytes = 2 * run.iter().map(|it| it.name.seal.size_bytes).sum::<u64>();
         let mut uploads = VecDeque::new();
         let memory = self.reserve(size_bytes, &mut uploads, &mut edit).await?;
-        let (mut builder, nonce) = (Builder::new(), self.tier.nonce());
+        let mut builder = Builder::new();
+        let nonce = self.tier.nonce();
         for entry in run {
             match self.download(&entry.name).await {
                 Ok(pieces) => builder.add_object(entry, pieces, nonce),
                 Err(error @ TierError::Damaged(_)) => {
                     drop(memory);
-                    let (object, now) =
-                        (Suspect::Records(entry.name.clone()), self.tier.clock.now());
+                    let object = Suspect::Records(entry.name.clone());
+                    let now = self.tier.clock.now();
                     self.tier
                         .status
                         .note_read(self.of, object, Some(&error), now);

@@ -16,7 +16,8 @@ impl Leader<'_> {
         if self.state.has_records() {
             root = self.tier.root(self.of, &self.state).await?;
         }
-        let (partition, clock) = (self.partition, &self.tier.clock);
+        let partition = self.partition;
+        let clock = &self.tier.clock;
         let (quarantine, appended) = partition.catch_up_with_tier(
             self.state.index.version,
             (root.epoch_history(), &root.open_transactions()),

@@ -34,7 +34,8 @@ impl Leader<'_> {
     /// Sweeps one page. Returns true after the last one.
     pub(crate) async fn sweep(&mut self, sweep: &mut Sweep) -> Result<bool, TierError> {
         self.check_mark().await?;
-        let (tier, of) = (self.tier, self.of);
+        let tier = self.tier;
+        let of = self.of;
         let root = tier.root(of, &self.state).await?;
         let is_archived = tier.config().archive.includes(&self.partition.topic);
         let is_backed_up = is_archived || tier.has_backup(of.0).await?;

@@ -110,7 +110,8 @@ impl Tier {
         let mut may_verify = true;
         known.sort_by_key(|damage| damage.failed_at);
         for damage in known {
-            let (suspect, now) = (damage.suspect, self.clock.now());
+            let suspect = damage.suspect;
+            let now = self.clock.now();
             let is_due = may_verify && damage.failed_at.is_none_or(|at| now >= at + interval);
             let has_ended = match self.is_needed(of, &state, &suspect).await {
                 Ok(true) if is_due => self.verify(of, &suspect).await,
@@ -169,7 +170,8 @@ impl Tier {
             Suspect::Records(name) => name,
             Suspect::Gap(_) => return Ok(false),
         };
-        let (size_bytes, now) = (name.seal.size_bytes, self.clock.now());
+        let size_bytes = name.seal.size_bytes;
+        let now = self.clock.now();
         let reserved = (self.cache.lock()).reserve(&self.memory, Purpose::Chunk, size_bytes, now);
         let Some(_reservation) = reserved else {
             return Ok(false);

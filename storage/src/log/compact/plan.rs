@@ -161,7 +161,8 @@ pub(crate) fn groups(
             }
             _ => {
                 groups.push(at..at + 1);
-                (size_bytes, base) = (extent.size_bytes, extent.base_offset);
+                size_bytes = extent.size_bytes;
+                base = extent.base_offset;
             }
         }
     }

@@ -125,7 +125,8 @@ impl Shrinking {
             new.file.sync_data()?;
             let thin_pages = new.page_of(|span| span.end < self.thinned.end)?;
             timeline.disk.rename(path, &files.path(NAME))?;
-            (files.len_bytes, files.thin_pages) = (new.len_bytes, thin_pages);
+            files.len_bytes = new.len_bytes;
+            files.thin_pages = thin_pages;
             timeline.disk.sync_dir(&files.dir)
         })
     }

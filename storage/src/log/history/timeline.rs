@@ -311,7 +311,8 @@ impl Timeline {
             for frame in file.frames(page)?.into_iter().rev() {
                 skew_ms = skew_ms.max(frame.marker_skew_ms);
                 if let Some(last) = frame.spans.last().filter(|last| is_below(last, end)) {
-                    (len_bytes, before) = (page * PAGE_BYTES + frame.end_bytes, *last);
+                    len_bytes = page * PAGE_BYTES + frame.end_bytes;
+                    before = *last;
                     break 'pages;
                 }
                 rest = frame.spans;
@@ -328,15 +329,18 @@ impl Timeline {
             file.len_bytes = len_bytes;
             // On a full disk these times become a gap, because the log must still open.
             if file.append(skew_ms, &kept.recent).is_ok() {
-                (len_bytes, before) = (file.len_bytes, kept.last());
+                len_bytes = file.len_bytes;
+                before = kept.last();
             }
             file.file.sync_data()?;
         }
         files.len_bytes = len_bytes;
         files.thin_pages = files.thin_pages.min(len_bytes / PAGE_BYTES);
         let mut memory = self.memory.lock();
-        (memory.before, memory.recent) = (before, Vec::new());
-        (memory.written, memory.sealed) = (0, 0);
+        memory.before = before;
+        memory.recent = Vec::new();
+        memory.written = 0;
+        memory.sealed = 0;
         memory.marker_skew_ms = memory.marker_skew_ms.max(skew_ms);
         Ok(())
     }
@@ -371,7 +375,8 @@ impl Timeline {
         }
         let mut file = self.open(files)?;
         file.append(skew_ms, &spans)?;
-        (files.len_bytes, files.times_unsynced) = (file.len_bytes, true);
+        files.len_bytes = file.len_bytes;
+        files.times_unsynced = true;
         let mut memory = self.memory.lock();
         memory.written += spans.len();
         memory.forget_written(spans.len().min(KEPT_MAX));

@@ -66,8 +66,10 @@ impl Timeline {
             files.compaction = compaction;
             files.purged_below = purged.first().unwrap_or(&compaction).below;
             let mut memory = self.memory.lock();
-            (memory.deletion, memory.compaction) = (files.deletion, files.compaction);
-            (memory.earlier, memory.purged_below) = (files.earlier.clone(), files.purged_below);
+            memory.deletion = files.deletion;
+            memory.compaction = files.compaction;
+            memory.earlier = files.earlier.clone();
+            memory.purged_below = files.purged_below;
             memory.shrunk_to = files.compaction.below.min(files.compaction.cut);
             memory.tick(files.deletion.max(files.compaction).time_ms.unwrap_or(0));
             Ok(is_sound)
@@ -113,7 +115,8 @@ impl Timeline {
             };
             let path = files.path(AFTER_COMPACTION);
             write_file_atomically(&*self.disk, &path, &encode_bounds(&compaction, &[purged]))?;
-            (files.compaction, files.purged_below) = (compaction, purged_below);
+            files.compaction = compaction;
+            files.purged_below = purged_below;
         }
         let syncs = syncs || earlier.is_some();
         if deletion != files.deletion || earlier.is_some() || (syncs && files.deletion_unsynced) {
@@ -123,7 +126,8 @@ impl Timeline {
             if syncs {
                 file.sync_data()?;
             }
-            (files.deletion, files.deletion_unsynced) = (deletion, !syncs);
+            files.deletion = deletion;
+            files.deletion_unsynced = !syncs;
             files.earlier = earlier.unwrap_or_else(|| std::mem::take(&mut files.earlier));
         }
         Ok(())

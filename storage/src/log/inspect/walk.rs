@@ -145,7 +145,8 @@ impl<'a> Walk<'a> {
             return;
         };
         if let Some(producers) = snapshot::decode(&bytes, start) {
-            (self.producers, self.whole) = (producers, true);
+            self.producers = producers;
+            self.whole = true;
         }
     }
 

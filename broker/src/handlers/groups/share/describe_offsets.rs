@@ -54,7 +54,8 @@ pub fn handle(
             .map(|it| failed(&it.group_id, error))
             .collect()
     });
-    let (steps, has_lag) = (Steps::of(ctx), ctx.version >= LAG_FROM);
+    let steps = Steps::of(ctx);
+    let has_lag = ctx.version >= LAG_FROM;
     listed.then(ctx.now, move |mut listed, now| {
         let mut keys = Vec::new();
         // Reading must not create the state topic.

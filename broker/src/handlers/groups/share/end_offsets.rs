@@ -75,7 +75,8 @@ pub(super) fn end_offsets(
         let request = ListOffsetsRequest::default()
             .with_replica_id(broker_id(BrokerId::NONE))
             .with_topics(topics.collect());
-        let (collector, image) = (Arc::clone(&collector), Arc::clone(&image));
+        let collector = Arc::clone(&collector);
+        let image = Arc::clone(&image);
         broker
             .inter_broker
             .send(leader, Channel::Lag, &request, move |response| {

@@ -79,7 +79,8 @@ fn send(
     waiter: &Arc<Waiter>,
     accepted: impl FnOnce(CommandReply) -> Vec<bool> + Send + 'static,
 ) {
-    let (deletions, waiter) = (deletions.to_vec(), Arc::clone(waiter));
+    let deletions = deletions.to_vec();
+    let waiter = Arc::clone(waiter);
     let done = move |reply| {
         let mut accepted = accepted(reply).into_iter();
         for deletion in deletions {

@@ -61,7 +61,8 @@ pub(super) fn search(
     let results = TierResults::from_iter(searches.keys().map(|id| (*id, None)));
     let results = Arc::new(Mutex::new(results));
     for (id, (view, by)) in searches {
-        let (results, waiter) = (Arc::clone(&results), Arc::clone(&waiter));
+        let results = Arc::clone(&results);
+        let waiter = Arc::clone(&waiter);
         let done = move |result| {
             results.lock().insert(id, Some(result));
             waiter.fire();

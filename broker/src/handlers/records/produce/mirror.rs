@@ -107,7 +107,8 @@ fn tasks(
     for task in &mut tasks {
         if let Some(range) = view.all_partitions()[task.place].records() {
             body.advance(range.start - consumed);
-            (task.batches, consumed) = (body.split_to(range.len()), range.end);
+            task.batches = body.split_to(range.len());
+            consumed = range.end;
         }
     }
     Some(tasks)

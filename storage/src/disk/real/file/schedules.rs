@@ -34,7 +34,8 @@ fn explore_files(test: impl Fn(Arc<RealDisk>) + Send + Sync + Clone + 'static) {
         true => tempfile::tempdir_in(shm).unwrap(),
         false => tempfile::tempdir().unwrap(),
     };
-    let (path, runs) = (root.path().to_owned(), Arc::new(AtomicU64::new(0)));
+    let path = root.path().to_owned();
+    let runs = Arc::new(AtomicU64::new(0));
     explore(move || {
         let path = path.join(runs.fetch_add(1, Real).to_string());
         let disk = Arc::new(RealDisk::open(&path, &Budget::new(1, 1)).unwrap());
@@ -177,8 +178,10 @@ fn a_path_is_one_file_however_its_handles_come_and_go() {
                 disk.open("f").unwrap()
             })
         };
-        let (a, b) = (open(&disk), open(&disk));
-        let (a, b) = (a.join().unwrap(), b.join().unwrap());
+        let a = open(&disk);
+        let b = open(&disk);
+        let a = a.join().unwrap();
+        let b = b.join().unwrap();
         assert!(Arc::ptr_eq(&a, &b));
         assert!(Arc::ptr_eq(&a, &disk.open("f").unwrap()));
     });
@@ -229,7 +232,8 @@ fn a_lost_write_is_told_to_all_who_ask_at_the_same_time() {
         let told = Arc::new(crate::sync::AtomicBool::new(false));
         let askers: Vec<_> = (0..3)
             .map(|_| {
-                let (inner, told) = (Arc::clone(&inner), Arc::clone(&told));
+                let inner = Arc::clone(&inner);
+                let told = Arc::clone(&told);
                 thread::spawn(move || {
                     inner.check_writes(|| match told.swap(true, Relaxed) {
                         false => Err(Errno::IO.into()),
