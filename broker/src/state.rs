@@ -172,15 +172,16 @@ pub(crate) fn answer_with(
     query: &PartitionQuery,
     tier_wait: TierWait,
 ) -> Result<Answer, Refusal> {
-    by_index(states, query, (&|_| true, tier_wait))
-        .unwrap_or_else(|| by_log(states, query, (&|_| true, tier_wait), None))
+    by_index(states, query, &|_| true, tier_wait)
+        .unwrap_or_else(|| by_log(states, query, &|_| true, tier_wait, None))
 }
 
 /// Answers a query from a key index. Returns `None` if no index can answer it.
 fn by_index(
     states: &States,
     query: &PartitionQuery,
-    (watch, tier_wait): (Watch<'_>, TierWait),
+    watch: Watch<'_>,
+    tier_wait: TierWait,
 ) -> Option<Result<Answer, Refusal>> {
     // Without an authorizer or an archive, no thread serves the queues for these queries.
     if (matches!(query.ask, Query::Torn(..) | Query::Decided(_)) && !states.queries_other_brokers())
@@ -209,7 +210,8 @@ fn by_index(
 fn by_log(
     states: &States,
     query: &PartitionQuery,
-    (watch, tier_wait): (Watch<'_>, TierWait),
+    watch: Watch<'_>,
+    tier_wait: TierWait,
     executor: Option<&dyn Executor>,
 ) -> Result<Answer, Refusal> {
     let partition = hosted(states, query)?;

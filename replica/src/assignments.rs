@@ -370,7 +370,7 @@ fn confirm_isrs(applier: &MetadataApplier, image: &MetadataImage, delta: &Metada
 /// log maintenance retries it.
 fn finish_release(applier: &MetadataApplier, partition: &Arc<Partition>, role: &Assignment) {
     if role.leader_epoch > LeaderEpoch::FIRST_OF_MIRROR {
-        let times = (applier.clock.now(), applier.clock.wall_ms());
+        let times = applier.clock.times();
         let aborts = partition.abort_foreign_transactions(times);
         applier.flush.arrange_replicated(partition, aborts);
     }

@@ -4,12 +4,29 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+/// The time of an operation on both clocks.
+#[derive(Debug, Clone, Copy)]
+pub struct Times {
+    /// Monotonic time, as from [`Clock::now`].
+    pub now: Instant,
+    /// Milliseconds since the Unix epoch, as from [`Clock::wall_ms`].
+    pub now_ms: i64,
+}
+
 /// A source of monotonic and wall-clock time. Both are cheap enough to read once per request.
 pub trait Clock: Send + Sync {
     /// Monotonic time: deadlines, timeouts, latencies.
     fn now(&self) -> Instant;
     /// Milliseconds since the Unix epoch: record timestamps and nothing else.
     fn wall_ms(&self) -> i64;
+
+    /// Reads the monotonic clock, and then the wall clock.
+    fn times(&self) -> Times {
+        Times {
+            now: self.now(),
+            now_ms: self.wall_ms(),
+        }
+    }
 
     /// Waits until the millisecond `time_ms` has passed and returns the new wall-clock time. A
     /// manually advanced clock cannot wait and returns `time_ms`.

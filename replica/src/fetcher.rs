@@ -30,7 +30,7 @@ use ottla_protocol::private_tags::{
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 use ottla_storage::log::{AppendTimeMetadata, Removals};
 
-use crate::clock::Clock;
+use crate::clock::{Clock, Times};
 use crate::flusher::FlushQueue;
 use crate::following::{Following, Key};
 use crate::isr_changes::SILENT_FETCHES;
@@ -345,7 +345,7 @@ impl Fetcher {
         &mut self,
         parts: &FetcherParts,
         response: FetchResponse,
-        times: (Instant, i64),
+        times: Times,
     ) -> Vec<Key> {
         let error = ErrorCode(response.error_code);
         if !error.is_ok() {
@@ -355,7 +355,7 @@ impl Fetcher {
                 "fetch failed; starting a new fetch session"
             );
             let moves = &parts.following.moves;
-            moves.request_failed(self.leader, &Refused::ByLeader(error), times.0);
+            moves.request_failed(self.leader, &Refused::ByLeader(error), times.now);
             self.reconnected();
             return Vec::new();
         }
@@ -389,9 +389,9 @@ impl Fetcher {
                     parts
                         .throttles
                         .follower
-                        .spend(rate, records.len() as u64, times.0);
+                        .spend(rate, records.len() as u64, times.now);
                 }
-                let asked_at = self.asked_at.unwrap_or(times.0);
+                let asked_at = self.asked_at.unwrap_or(times.now);
                 match take(parts, followed, sent, asked_at, data, times) {
                     Ok(Some(end)) => self.unflushed.push((partition, end)),
                     Ok(None) => {}
@@ -403,9 +403,9 @@ impl Fetcher {
                             "could not replicate a partition; backing off"
                         );
                         let moves = &parts.following.moves;
-                        moves.partition_failed(&partition.topic, key.1, &refused, times.0);
+                        moves.partition_failed(&partition.topic, key.1, &refused, times.now);
                         followed.paused_until =
-                            Some(times.0 + backoff(parts, &partition, &refused));
+                            Some(times.now + backoff(parts, &partition, &refused));
                     }
                 }
             }
@@ -506,7 +506,7 @@ fn take(
     sent: FollowFrom,
     asked_at: Instant,
     mut data: PartitionData,
-    times: (Instant, i64),
+    times: Times,
 ) -> Result<Option<Offset>, Refused> {
     match ErrorCode(data.error_code) {
         ErrorCode::NONE => {}
@@ -516,7 +516,7 @@ fn take(
         error => return Err(Refused::ByLeader(error)),
     }
     if data.diverging_epoch.end_offset >= 0 {
-        diverge(parts, followed, sent.leader_epoch, &data, times.1)?;
+        diverge(parts, followed, sent.leader_epoch, &data, times.now_ms)?;
         return Ok(None);
     }
     followed.objection = None;
@@ -534,9 +534,9 @@ fn take(
         .last()
         .map(|last| last.header().last_offset().next());
     if end.is_some() {
-        let is_recent = |(epoch, at)| epoch == sent.leader_epoch && times.0 < at + COPY_PAUSE_MAX;
+        let is_recent = |(epoch, at)| epoch == sent.leader_epoch && times.now < at + COPY_PAUSE_MAX;
         if !followed.copied_at.is_some_and(is_recent)
-            && partition.may_miss_deletions(&leader, times.1)?
+            && partition.may_miss_deletions(&leader, times.now_ms)?
         {
             tracing::warn!(
                 ?partition,
@@ -690,7 +690,10 @@ mod tests {
         fetcher.received(
             &test.replicas.fetcher_parts(),
             response,
-            (test.replicas.clock.now(), 1),
+            Times {
+                now: test.replicas.clock.now(),
+                now_ms: 1,
+            },
         );
         assert_eq!(fetcher.unflushed().len(), 1);
         // The fetcher for the next leader would truncate like this.
@@ -723,7 +726,7 @@ mod tests {
             removals: None,
         };
         partition
-            .append_as_follower(epoch, vec![batch], marks, (now, 1))
+            .append_as_follower(epoch, vec![batch], marks, Times { now, now_ms: 1 })
             .unwrap();
         test.sync("t", 0);
 

@@ -12,7 +12,7 @@ use ottla_config::Config;
 use ottla_storage::checkpoint::CheckpointError;
 
 use crate::checkpoints;
-use crate::clock::Clock;
+use crate::clock::{Clock, Times};
 use crate::flusher::{FlushQueue, Job};
 use crate::live_config::LiveConfig;
 use crate::log_dirs::{DiskSpace, LogDir};
@@ -334,7 +334,11 @@ impl LogMaintenance {
         let now_ms = self.parts.clock.wall_ms();
         let mut checkpoints = 0;
         for partition in self.parts.logs.partitions() {
-            let aborts = partition.abort_foreign_transactions((self.parts.clock.now(), now_ms));
+            let times = Times {
+                now: self.parts.clock.now(),
+                now_ms,
+            };
+            let aborts = partition.abort_foreign_transactions(times);
             self.parts.flush.arrange_replicated(&partition, aborts);
             if partition.release_if_idle(now_ms) && checkpoints < IDLE_CHECKPOINTS_MAX {
                 checkpoints += 1;

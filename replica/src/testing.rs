@@ -28,7 +28,7 @@ use uuid::Uuid;
 
 use crate::assignments;
 use crate::checkpoints;
-use crate::clock::RealClock;
+use crate::clock::{RealClock, Times};
 use crate::listener::{NameChange, PartitionListener};
 use crate::log_dirs::{LogDir, LogDirs};
 use crate::manager::{ReplicaManager, Seams};
@@ -278,7 +278,14 @@ impl TestReplicas {
         let batch = batch.build().unwrap();
         let size_bytes = batch.bytes().len();
         let partition = self.partition(topic, partition);
-        partition.append(batch, (self.now, 1), None)?;
+        partition.append(
+            batch,
+            Times {
+                now: self.now,
+                now_ms: 1,
+            },
+            None,
+        )?;
         Ok(i64::try_from(size_bytes).unwrap())
     }
 

@@ -263,11 +263,6 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         self.time.ms(now)
     }
 
-    /// The monotonic time, and the wall clock in milliseconds.
-    fn times(&self) -> (Instant, i64) {
-        (self.resources.clock.now(), self.resources.clock.wall_ms())
-    }
-
     /// Queues `work` for the flusher threads of `log_dir`.
     pub(super) fn defer(&self, log_dir: Arc<LogDir>, work: impl FnOnce(&Self) + Send + 'static) {
         let runtime = Weak::clone(&self.weak_self);

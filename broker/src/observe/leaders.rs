@@ -74,7 +74,8 @@ fn local_lag(broker: &Broker, (topic, index, committed): &Position) -> Option<Un
     Unread::of(
         &partition,
         *committed,
-        (&broker.batch_times, &broker.tier),
+        &broker.batch_times,
+        &broker.tier,
         broker.clock.now(),
     )
 }

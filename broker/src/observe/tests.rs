@@ -9,6 +9,7 @@ use ottla_protocol::messages::{
     FindCoordinatorRequest, GroupId, OffsetCommitRequest, StrBytes, TopicName,
 };
 use ottla_protocol::{BatchBuilder, Offset, ProducerId};
+use ottla_replica::clock::Times;
 
 use super::groups;
 use crate::handlers::testing::TestBroker;
@@ -99,7 +100,10 @@ fn lag_counts_what_is_left_to_read_and_is_none_where_nothing_is() {
         .control(true)
         .producer(ProducerId(5), 0, -1);
     marker.append(1, Some(&[0, 0, 0, 1]), Some(&[0; 6]), &[]);
-    let times = (broker.broker.clock.now(), 1);
+    let times = Times {
+        now: broker.broker.clock.now(),
+        now_ms: 1,
+    };
     let appended = partition.append_own(marker.build().unwrap(), times);
     assert_eq!(appended.unwrap().commit_condition.end, Offset(9));
     broker.sync("a", 0);

@@ -42,7 +42,8 @@ impl Unread {
     pub(super) fn of(
         partition: &Partition,
         committed: i64,
-        (times, tier): (&BatchTimes, &Tier),
+        times: &BatchTimes,
+        tier: &Tier,
         now: Instant,
     ) -> Option<Unread> {
         let marks = partition.offsets_at_epoch(LeaderEpoch::NONE).ok()?;

@@ -9,6 +9,7 @@ use ottla_protocol::messages::{
     CreateTopicsRequest, DeleteTopicsRequest, DescribeLogDirsRequest, StrBytes, TopicName,
 };
 use ottla_protocol::types::Offset;
+use ottla_replica::clock::Times;
 use ottla_replica::flusher::Job;
 use ottla_replica::housekeeper::LogMaintenance;
 use ottla_replica::log_dirs::DiskSpace;
@@ -226,7 +227,7 @@ fn on_a_full_disk_only_new_records_and_topics_are_refused_until_there_is_room() 
     own.append(1, None, Some(b"own"), &[]);
     let now = test.broker.clock.now();
     partition
-        .append_own(own.build().unwrap(), (now, 1))
+        .append_own(own.build().unwrap(), Times { now, now_ms: 1 })
         .unwrap();
     let request = DeleteTopicsRequest::default()
         .with_topic_names(vec![TopicName(StrBytes::from_static_str("t"))]);

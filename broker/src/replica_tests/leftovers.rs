@@ -7,6 +7,7 @@ use ottla_controller::MetadataRecord;
 use ottla_protocol::batch::{BatchBuilder, RecordBatchView};
 use ottla_protocol::record::{RecordLimits, Records};
 use ottla_protocol::types::{Offset, TopicId};
+use ottla_replica::clock::Times;
 use ottla_replica::flusher::Job;
 use ottla_replica::shutdown;
 use ottla_storage::disk::memory::{Crash, MemoryDisk};
@@ -89,7 +90,16 @@ fn put(test: &TestBroker, keys: std::ops::Range<u8>, value: u8) {
         batch.append(1, Some(&[key]), Some(&[value]), &[]);
         let partition = test.partition("t", 0);
         let batch = batch.build().unwrap();
-        partition.append(batch, (test.now, 1), None).unwrap();
+        partition
+            .append(
+                batch,
+                Times {
+                    now: test.now,
+                    now_ms: 1,
+                },
+                None,
+            )
+            .unwrap();
         test.sync("t", 0);
     }
 }

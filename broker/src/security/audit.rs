@@ -153,7 +153,7 @@ impl Audit {
         let last_ms = self.clock.wall_ms();
         let mut buffer = self.buffers[kind as usize].lock();
         if let Some(seen) = buffer.repeats.get_mut(&event) {
-            seen.count = seen.count + 1;
+            seen.count += 1;
             seen.last_ms = last_ms;
         } else if buffer.waiting.len() >= EVENTS_MAX {
             buffer.lost += 1;

@@ -35,28 +35,48 @@ struct TlsConfigs {
 }
 
 impl TlsConfigs {
-    fn new(material: &Material, (accepts, connects): (bool, bool)) -> Result<TlsConfigs, TlsError> {
+    fn new(material: &Material, uses: Uses) -> Result<TlsConfigs, TlsError> {
         Ok(TlsConfigs {
-            server: accepts
+            server: uses
+                .accepts
                 .then(|| material.server())
                 .transpose()?
                 .map(Arc::new),
-            client: connects.then(|| material.broker_as_client()).transpose()?,
+            client: uses
+                .connects
+                .then(|| material.broker_as_client())
+                .transpose()?,
         })
     }
 }
 
-/// Returns whether this node accepts connections on a listener, and whether it opens connections to
-/// that listener on other nodes.
-fn uses(config: &Config, name: &ListenerName) -> (bool, bool) {
+/// How this node uses a listener.
+#[derive(Clone, Copy)]
+struct Uses {
+    /// This node accepts connections on the listener.
+    accepts: bool,
+    /// This node opens connections to that listener on other nodes.
+    connects: bool,
+}
+
+fn uses(config: &Config, name: &ListenerName) -> Uses {
     let replication = &config.replication;
     let reached = replication.controller_listener.as_ref();
     let reached = reached.is_some_and(|(reached, _)| reached == name);
     let mut of_controller = config.controller_listeners.iter();
     match of_controller.position(|one| one.name == *name) {
-        None if !reached => (true, replication.listener.as_ref() == Some(name)),
-        _ if !config.is_clustered() => (false, false),
-        place => (place == Some(0), reached),
+        None if !reached => Uses {
+            accepts: true,
+            connects: replication.listener.as_ref() == Some(name),
+        },
+        _ if !config.is_clustered() => Uses {
+            accepts: false,
+            connects: false,
+        },
+        place => Uses {
+            accepts: place == Some(0),
+            connects: reached,
+        },
     }
 }
 
@@ -65,7 +85,7 @@ impl Certificates {
         let mut listeners = BTreeMap::new();
         for (name, settings) in &config.tls.listeners {
             let uses = uses(config, name);
-            if uses == (false, false) {
+            if !uses.accepts && !uses.connects {
                 continue;
             }
             let failed = |error| (name.clone(), error);
@@ -130,7 +150,7 @@ impl Certificates {
 }
 
 impl ListenerCertificates {
-    fn reload(&self, listener: &ListenerName, settings: &Settings, uses: (bool, bool)) {
+    fn reload(&self, listener: &ListenerName, settings: &Settings, uses: Uses) {
         let read = ottla_config::tls::read(settings);
         if self.last.lock().0 == read {
             return;

@@ -23,6 +23,7 @@ use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use ottla_protocol::messages::{ProduceRequest, StrBytes, TopicName};
 use ottla_protocol::types::{BrokerId, Offset};
 use ottla_replica::assignments::topic_config;
+use ottla_replica::clock::Times;
 use ottla_replica::partition::{CommitCondition, Partition};
 use ottla_replica::purgatory::Waiter;
 use ottla_tier::TierError;
@@ -174,7 +175,7 @@ impl DeadLetterWriter {
                 let wall_ms = context.resources.clock.wall_ms();
                 let tier = Arc::clone(&context.tier);
                 let build = move |log: &Partition| {
-                    batch::build((log, &tier), &group, &letters, contents, wall_ms)
+                    batch::build(log, &tier, &group, &letters, contents, wall_ms)
                 };
                 self.step = Step::Building(context.in_background(source.log, source.waiter, build));
                 return Ok(true);
@@ -289,7 +290,11 @@ fn append(
     if leader == inter_broker.node_id {
         let partition = resources.partitions.get(topic, index);
         let partition = partition.ok_or(Obstacle::Write(ErrorCode::NOT_LEADER_OR_FOLLOWER))?;
-        let appended = partition.append_own(batch, (now, resources.clock.wall_ms()));
+        let times = Times {
+            now,
+            now_ms: resources.clock.wall_ms(),
+        };
+        let appended = partition.append_own(batch, times);
         let appended = appended.map_err(|error| Obstacle::Write(error.error_code()))?;
         let commit_condition = appended.commit_condition;
         schedule_disk_work(&resources.flush, &partition, appended);

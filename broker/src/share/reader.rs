@@ -94,9 +94,11 @@ impl Chunk {
 
     /// Reads a chunk from the tier's cache, or starts its download.
     pub(super) fn poll_tier(
-        (tier, tiered): (&Tier, &TieredRead),
+        tier: &Tier,
+        tiered: &TieredRead,
         log: &Partition,
-        (offset, isolation): (Offset, Isolation),
+        offset: Offset,
+        isolation: Isolation,
         waker: &Waker,
     ) -> Poll<Result<Result<Chunk, ErrorCode>, TierError>> {
         let read = tier.poll_read(log, &read_from(offset, isolation), tiered, waker);
@@ -176,7 +178,8 @@ impl Reader {
         &mut self,
         context: &ShareContext,
         log: &Arc<Partition>,
-        (offset, isolation): (Offset, Isolation),
+        offset: Offset,
+        isolation: Isolation,
         waiter: &Arc<Waiter>,
     ) -> Result<Option<&Chunk>, ErrorCode> {
         self.was_used = true;
@@ -199,8 +202,7 @@ impl Reader {
                 }
                 Err(PartitionError::Tiered(tiered)) => {
                     let waker = Waker::from(Arc::clone(log));
-                    let at = (offset, isolation);
-                    match Chunk::poll_tier((&context.tier, &tiered), log, at, &waker) {
+                    match Chunk::poll_tier(&context.tier, &tiered, log, offset, isolation, &waker) {
                         Poll::Ready(Ok(chunk)) => self.chunk = Some(chunk?),
                         Poll::Ready(Err(TierError::Damaged(_))) => {
                             return Err(ErrorCode::CORRUPT_MESSAGE);

@@ -87,12 +87,12 @@ impl Indexes {
         paused_until.retain(|_, until| *until > states.clock.now());
         wanted.retain(|name, _| !paused_until.contains_key(name));
         for (name, (partition, count)) in wanted {
-            let turn = |index: &Index| {
+            let follow = |index: &Index| {
                 with_context(states, partition, watch, |context| {
                     index.follow(context, *count)
                 })
             };
-            match self.with(partition, turn) {
+            match self.with(partition, follow) {
                 Some(Err(Refusal::NoShortcut)) => {
                     tracing::info!(?partition, "rebuilding the key index from its log");
                     self.open.write().remove(&name);

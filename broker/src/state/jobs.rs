@@ -255,8 +255,8 @@ impl Jobs {
         };
         let own_lane = Lane::of(&query.ask);
         let work = || {
-            let from_index = |tier_wait| by_index(states, &query, (&watch, tier_wait));
-            let from_log = |tier_wait| by_log(states, &query, (&watch, tier_wait), Some(executor));
+            let from_index = |tier_wait| by_index(states, &query, &watch, tier_wait);
+            let from_log = |tier_wait| by_log(states, &query, &watch, tier_wait, Some(executor));
             if lane != Lane::Quick {
                 // The first attempt with the index may have ended at the remote tier.
                 let is_tiered = states.tier.is_enabled();

@@ -131,7 +131,8 @@ fn the_queue_has_an_end_and_work_that_nobody_asks_after_is_not_done() {
         by_log(
             &test.broker.states,
             &one()[0],
-            (&|_| false, TierWait::Allowed),
+            &|_| false,
+            TierWait::Allowed,
             None
         ),
         Err(Refusal::NotNow(_))

@@ -103,7 +103,7 @@ impl StreamsGroup {
             delayed_by = self.assignment_delay(heartbeat, &initial_delay_ms);
             if delayed_by.is_none() {
                 let (changes, target) =
-                    self.plan_targets(heartbeat, &layout, (former_id, &member), epoch.epoch);
+                    self.plan_targets(heartbeat, &layout, former_id, &member, epoch.epoch);
                 records.extend(changes);
                 target_epoch = epoch.epoch;
                 new_target = Some(target);

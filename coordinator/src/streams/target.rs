@@ -49,7 +49,8 @@ impl StreamsGroup {
         &self,
         heartbeat: &Heartbeat<'_>,
         layout: &Layout,
-        (former_id, sender): (&str, &Member),
+        former_id: &str,
+        sender: &Member,
         epoch: i32,
     ) -> (Vec<StreamsRecord>, Tasks) {
         let request = heartbeat.request;

@@ -91,7 +91,7 @@ impl HistogramSnapshot {
             if rank < count {
                 return Some(lower + (upper - lower) * rank / count);
             }
-            rank = rank - count;
+            rank -= count;
             lower = upper;
         }
         (self.count() > 0).then_some(lower)

@@ -6,6 +6,7 @@ use ottla_storage::checkpoint::{CLEANER_OFFSETS, read_offsets};
 use ottla_storage::log::compact::LogAccess;
 
 use super::*;
+use crate::clock::Times;
 use crate::scope::Scope;
 use crate::testing::{TestExecutor, TestReplicas, run_at, run_with};
 
@@ -25,7 +26,7 @@ fn fill(test: &TestReplicas, topic: &str, records: u32, keys: u32) {
         let key = (n % keys).to_be_bytes();
         batch.append(1, Some(&key), Some(&n.to_be_bytes()), &[]);
         partition
-            .append(batch.build().unwrap(), (now, 1), None)
+            .append(batch.build().unwrap(), Times { now, now_ms: 1 }, None)
             .unwrap();
     }
     test.settle();
@@ -146,7 +147,7 @@ fn who_asks_gets_everything_compacted_that_is_committed_however_clean_the_log_is
         let mut batch = BatchBuilder::new();
         batch.append(1, Some(b"key"), Some(&[n]), &[]);
         partition
-            .append(batch.build().unwrap(), (now, 1), None)
+            .append(batch.build().unwrap(), Times { now, now_ms: 1 }, None)
             .unwrap();
     }
     test.settle();

@@ -1,6 +1,7 @@
 //! Tests of which partitions are flushed together, and by which thread.
 
 use super::*;
+use crate::clock::Times;
 use crate::testing::TestReplicas;
 
 const NO_JOURNAL: (&str, &str) = ("ottla.journal.bytes", "0");
@@ -13,7 +14,10 @@ fn queued(partitions: i32, threads: &str) -> TestReplicas {
         let partition = test.replicas.partitions.get("t", index).unwrap();
         let mut batch = ottla_protocol::BatchBuilder::new();
         batch.append(1, None, Some(b"v"), &[]);
-        let times = (test.replicas.clock.now(), 1);
+        let times = Times {
+            now: test.replicas.clock.now(),
+            now_ms: 1,
+        };
         let appended = partition.append(batch.build().unwrap(), times, None);
         let due = appended.unwrap().flush;
         assert_eq!(due, FlushDue::Now);
@@ -85,7 +89,10 @@ fn produce(test: &TestReplicas, index: i32) -> Arc<Partition> {
     let partition = test.replicas.partitions.get("t", index).unwrap();
     let mut batch = ottla_protocol::BatchBuilder::new();
     batch.append(1, None, Some(b"v"), &[]);
-    let times = (test.replicas.clock.now(), 1);
+    let times = Times {
+        now: test.replicas.clock.now(),
+        now_ms: 1,
+    };
     let appended = partition.append(batch.build().unwrap(), times, None);
     test.replicas
         .flush

@@ -6,6 +6,7 @@ use ottla_protocol::types::Offset;
 use ottla_storage::checkpoint;
 use ottla_storage::log::compact::LogAccess as _;
 
+use crate::clock::Times;
 use crate::manager::ReplicaManager;
 use crate::partition::Partition;
 use crate::scope::Scope;
@@ -16,7 +17,10 @@ use super::*;
 fn append(test: &TestReplicas, partition: &Arc<Partition>, value_bytes: usize) {
     let mut batch = ottla_protocol::BatchBuilder::new();
     batch.append(1, None, Some(&vec![7; value_bytes]), &[]);
-    let times = (test.replicas.clock.now(), 1);
+    let times = Times {
+        now: test.replicas.clock.now(),
+        now_ms: 1,
+    };
     let batch = batch.build().unwrap();
     partition.append(batch, times, None).unwrap();
 }

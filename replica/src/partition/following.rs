@@ -4,8 +4,6 @@
 //! Every operation is rejected unless it belongs to the leader epoch that this replica knows,
 //! because the roles may change while a response is in transit.
 
-use std::time::Instant;
-
 use ottla_config::Durability;
 use ottla_protocol::batch::RecordBatch;
 use ottla_protocol::types::{LeaderEpoch, Offset};
@@ -13,6 +11,7 @@ use ottla_storage::log::{AppendAt, AppendTimeMetadata, Origin, Removals, WindowB
 
 use super::state::FlushDue;
 use super::{Effects, Inner, Partition, PartitionError, PartitionWriteBack};
+use crate::clock::Times;
 
 /// The maximum number of batches per write.
 const WRITE_BATCHES: usize = 512;
@@ -104,10 +103,10 @@ impl Partition {
         epoch: LeaderEpoch,
         batches: Vec<RecordBatch>,
         leader: LeaderOffsets,
-        (now, now_ms): (Instant, i64),
+        times: Times,
     ) -> Result<Replicated, PartitionError> {
         let end = self.marks()?.log_end_offset;
-        let compaction = leader.compaction(end, &batches, now_ms);
+        let compaction = leader.compaction(end, &batches, times.now_ms);
         let purged_below = leader
             .removals
             .as_ref()
@@ -125,7 +124,7 @@ impl Partition {
                 self.apply_leader_offsets(inner, &leader, effects)?;
             }
             let mut done = Replicated::default();
-            let appended = self.append_copies(inner, effects, batches, (now, now_ms), &mut done);
+            let appended = self.append_copies(inner, effects, batches, times, &mut done);
             // Take over the metadata even if only some batches were written.
             if let Some(append_metadata) = &leader.append_metadata {
                 let log = inner.log_mut()?;
@@ -153,13 +152,13 @@ impl Partition {
         inner: &mut Inner,
         effects: &mut Effects,
         batches: Vec<RecordBatch>,
-        (now, now_ms): (Instant, i64),
+        times: Times,
         done: &mut Replicated,
     ) -> Result<(), PartitionError> {
         inner.used |= !batches.is_empty();
         let at = AppendAt {
             leader_epoch: inner.state.leader_epoch(),
-            now_ms,
+            now_ms: times.now_ms,
             origin: Origin::Replica,
         };
         let mut batches = batches.into_iter();
@@ -188,7 +187,7 @@ impl Partition {
             inner.dir_assignment.space.took(size_bytes);
             inner.dirty.appended(size_bytes);
             let end = appended.last_offset.next();
-            let (readable, due) = inner.state.appended(end, size_bytes, now);
+            let (readable, due) = inner.state.appended(end, size_bytes, times.now);
             self.became_readable(inner, readable, effects);
             if due != FlushDue::No {
                 done.flush = due;

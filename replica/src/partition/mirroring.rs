@@ -5,8 +5,6 @@
 //! After a mirror is released, the leader aborts the transactions that the source's producers left
 //! open before it accepts any writes.
 
-use std::time::Instant;
-
 use ottla_protocol::batch::RecordBatch;
 use ottla_protocol::mirror::Placement;
 use ottla_protocol::types::{LeaderEpoch, Offset};
@@ -16,6 +14,7 @@ use super::state::FlushDue;
 use super::{
     Appended, CommitCondition, Effects, Inner, LeaderOffsets, Partition, PartitionError, Replicated,
 };
+use crate::clock::Times;
 
 /// A batch range is appended in steps of about this many bytes. The partition's lock is released
 /// between them, so that consumers and followers can read.
@@ -34,7 +33,7 @@ impl Partition {
             append_metadata,
         }: BatchRange,
         arrange: impl Fn(Replicated),
-        times: (Instant, i64),
+        times: Times,
     ) -> Result<(Appended, bool), PartitionError> {
         let (epoch, batches) = self.with_lock_timeout(|inner, _| {
             let epoch = inner.state.leader_epoch();
@@ -48,7 +47,7 @@ impl Partition {
             removals: None,
         };
         // No local replica has ever had the tombstones that the source has removed.
-        self.inherit_compaction(gaps(&at, &source, &batches, times.1), Offset::ZERO)?;
+        self.inherit_compaction(gaps(&at, &source, &batches, times.now_ms), Offset::ZERO)?;
         let mut rest = batches.into_iter();
         let mut end = at.from;
         while let Some(step) = next_step(&mut rest) {
@@ -91,7 +90,7 @@ impl Partition {
         inner: &mut Inner,
         effects: &mut Effects,
         batches: Vec<RecordBatch>,
-        times: (Instant, i64),
+        times: Times,
         done: &mut Replicated,
     ) -> Result<(), PartitionError> {
         let dir = self.place.load();
@@ -168,7 +167,7 @@ impl Partition {
     /// On the leader of a released mirror, aborts the source's open transactions. Otherwise does
     /// nothing. A failure is retried by the next call.
     #[must_use = "the flush queue must arrange the disk work"]
-    pub fn abort_foreign_transactions(&self, times: (Instant, i64)) -> Replicated {
+    pub fn abort_foreign_transactions(&self, times: Times) -> Replicated {
         let mut done = Replicated::default();
         let aborted = self.with_lock_timeout(|inner, effects| {
             // The tier may know that some of the transactions are committed.
@@ -184,7 +183,7 @@ impl Partition {
                 .foreign_aborts(epoch)
                 .map_err(BadBatchRange::from)?;
             self.append_copies_as_leader(inner, effects, markers, times, &mut done)?;
-            inner.log_mut()?.note_appended(from, times.1);
+            inner.log_mut()?.note_appended(from, times.now_ms);
             inner.owes_aborts = false;
             Ok(())
         });

@@ -14,6 +14,7 @@ use std::time::Instant;
 
 use super::state::FlushDue;
 use super::*;
+use crate::clock::Times;
 use crate::purgatory::{ConnectionSignal, FetchWait, LazyWait};
 use crate::trust::Trust;
 
@@ -115,8 +116,14 @@ fn batch(records: usize) -> RecordBatch {
 
 impl World {
     fn append(&self, records: usize) -> Result<Appended, PartitionError> {
-        self.partition
-            .append(batch(records), (self.now, 1_000), None)
+        self.partition.append(
+            batch(records),
+            Times {
+                now: self.now,
+                now_ms: 1_000,
+            },
+            None,
+        )
     }
 
     fn flush(&self) -> bool {
@@ -148,7 +155,14 @@ fn class_commit_acknowledges_and_shows_a_batch_only_after_its_sync() {
     let mut wait = LazyWait::new(&world.signal);
     let done = world
         .partition
-        .append(batch(3), (world.now, 0), Some(&mut wait))
+        .append(
+            batch(3),
+            Times {
+                now: world.now,
+                now_ms: 0,
+            },
+            Some(&mut wait),
+        )
         .unwrap();
     let wait = wait.finish().expect("the batch is not committed yet");
     assert_eq!(
@@ -173,7 +187,14 @@ fn class_memory_is_committed_at_once_and_pays_for_no_wait() {
     let mut wait = LazyWait::new(&world.signal);
     let done = world
         .partition
-        .append(batch(1), (world.now, 0), Some(&mut wait))
+        .append(
+            batch(1),
+            Times {
+                now: world.now,
+                now_ms: 0,
+            },
+            Some(&mut wait),
+        )
         .unwrap();
     assert!(done.is_committed && done.flush == FlushDue::No);
     assert!(wait.finish().is_none());
@@ -267,7 +288,13 @@ fn a_second_batch_does_not_overtake_a_first_that_met_a_follower_or_too_few_repli
             let mut builder = BatchBuilder::new().producer(ProducerId(5), 0, sequence);
             builder.append(1_000, None, Some(b"value"), &[]);
             let mut wait = LazyWait::new(&world.signal);
-            let (batch, times) = (builder.build().unwrap(), (world.now, 1_000));
+            let (batch, times) = (
+                builder.build().unwrap(),
+                Times {
+                    now: world.now,
+                    now_ms: 1_000,
+                },
+            );
             let appended = world.partition.append(batch, times, Some(&mut wait));
             appended.is_ok()
         };
@@ -287,7 +314,13 @@ fn a_retried_batch_of_old_records_is_known_after_the_housekeeper_ran() {
     let send = |now_ms: i64| {
         let mut builder = BatchBuilder::new().producer(ProducerId(5), 0, 0);
         builder.append(now_ms - 365 * DAY_MS, None, Some(b"value"), &[]);
-        let (batch, times) = (builder.build().unwrap(), (world.now, now_ms));
+        let (batch, times) = (
+            builder.build().unwrap(),
+            Times {
+                now: world.now,
+                now_ms,
+            },
+        );
         world.partition.append(batch, times, None).unwrap();
         world.partition.marks().unwrap().log_end_offset
     };
@@ -304,7 +337,14 @@ fn a_failed_sync_takes_the_partition_offline_and_acknowledges_nothing() {
     let mut wait = LazyWait::new(&world.signal);
     world
         .partition
-        .append(batch(1), (world.now, 0), Some(&mut wait))
+        .append(
+            batch(1),
+            Times {
+                now: world.now,
+                now_ms: 0,
+            },
+            Some(&mut wait),
+        )
         .unwrap();
     let wait = wait.finish().unwrap();
     world

@@ -10,7 +10,6 @@
 use std::ops::Range;
 use std::sync::Arc;
 use std::task::Wake;
-use std::time::Instant;
 
 use bytes::Bytes;
 use ottla_config::TopicConfig;
@@ -28,6 +27,7 @@ use super::retaining::retention_of;
 use super::{
     Effects, Inner, Isolation, Partition, PartitionError, ReadFrom, Reading, Replicated, Watermarks,
 };
+use crate::clock::Times;
 
 /// The log may change during a read that does not hold the partition's lock. After this many
 /// attempts the read takes the lock.
@@ -442,8 +442,9 @@ impl Partition {
     pub fn catch_up_with_tier(
         &self,
         version: u64,
-        (epochs, open): (EpochHistory, &[TieredTransaction]),
-        times @ (_, now_ms): (Instant, i64),
+        epochs: EpochHistory,
+        open: &[TieredTransaction],
+        times: Times,
     ) -> Result<(Option<String>, Replicated), PartitionError> {
         let mut done = Replicated::default();
         let quarantine = self.with(|inner, effects| -> Result<_, PartitionError> {
@@ -457,7 +458,7 @@ impl Partition {
             }
             let mut kept = None;
             if !agrees(inner.log()?, &state) {
-                kept = inner.restart_at_tier_end(&state, (epochs, open), now_ms)?;
+                kept = inner.restart_at_tier_end(&state, epochs, open, times.now_ms)?;
                 self.note_deletion(inner);
             }
             // A mirror gets the markers from its source again, at their own offsets.
@@ -469,13 +470,13 @@ impl Partition {
             let from = inner.log()?.log_end_offset();
             let mut batches = Vec::new();
             for (marker, at) in markers.iter().zip(from.0..) {
-                let mut batch = marker.batch(now_ms).map_err(BadBatchRange::from)?;
+                let mut batch = marker.batch(times.now_ms).map_err(BadBatchRange::from)?;
                 batch.stamp(Offset(at), epoch);
                 batches.push(batch);
             }
             if !batches.is_empty() {
                 self.append_copies_as_leader(inner, effects, batches, times, &mut done)?;
-                inner.log_mut()?.note_appended(from, now_ms);
+                inner.log_mut()?.note_appended(from, times.now_ms);
             }
             inner.is_behind_tier = false;
             inner.caught_up_in = epoch;
@@ -510,7 +511,8 @@ impl Inner {
     fn restart_at_tier_end(
         &mut self,
         state: &TierState,
-        (epochs, open): (EpochHistory, &[TieredTransaction]),
+        epochs: EpochHistory,
+        open: &[TieredTransaction],
         now_ms: i64,
     ) -> Result<Option<String>, PartitionError> {
         let epoch = self.state.leader_epoch();

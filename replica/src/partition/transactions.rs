@@ -5,14 +5,13 @@
 //! time. If a marker of that producer arrives in between, the batch belongs to a transaction that
 //! has ended. Appending it anyway would leave a hanging transaction.
 
-use std::time::Instant;
-
 use ottla_protocol::batch::RecordBatch;
 use ottla_protocol::types::{Offset, ProducerId};
 use ottla_storage::log::{Marker, Origin, ProducerEntry};
 
 use super::refused::check_first_sequence;
 use super::{Appended, CommitCondition, Inner, Partition, PartitionError};
+use crate::clock::Times;
 use crate::purgatory::LazyWait;
 
 /// Whether a producer has a transaction open in a partition.
@@ -78,7 +77,7 @@ impl Partition {
     pub fn append_participant(
         &self,
         batch: RecordBatch,
-        times: (Instant, i64),
+        times: Times,
         wait: Option<&mut LazyWait<'_>>,
         guard: Guard,
     ) -> Result<Appended, PartitionError> {
@@ -108,7 +107,7 @@ impl Partition {
         &self,
         marker: &Marker,
         epochs: Epochs,
-        times: (Instant, i64),
+        times: Times,
     ) -> Result<(Option<Appended>, CommitCondition), PartitionError> {
         let mut marker = *marker;
         let known = self.with_lock_timeout(|inner, _| {
@@ -143,7 +142,7 @@ impl Partition {
         if let Some(commit_condition) = known {
             return Ok((None, commit_condition));
         }
-        let batch = marker.batch(times.1).map_err(|error| {
+        let batch = marker.batch(times.now_ms).map_err(|error| {
             tracing::error!(partition = ?self, %error, "could not build a transaction marker");
             PartitionError::TransactionEnded
         })?;
@@ -205,7 +204,7 @@ mod tests {
                 };
                 let epochs = Epochs::Shared(Some(number));
                 partition
-                    .end_transaction(&marker, epochs, (now, now_ms))
+                    .end_transaction(&marker, epochs, Times { now, now_ms })
                     .unwrap();
                 partition
                     .producers(|_, entry| entry.last_timestamp)

@@ -20,6 +20,7 @@ use super::state::{FlushDue, FlushPolicy, Position};
 use super::{
     CommitCondition, DiskError, Effects, Inner, LogSlot, Partition, PartitionError, copy_of,
 };
+use crate::clock::Times;
 use crate::log_dirs::LogDir;
 use crate::purgatory::{LazyWait, ProduceWait};
 
@@ -119,7 +120,7 @@ impl Partition {
     pub fn append(
         &self,
         batch: RecordBatch,
-        times: (Instant, i64),
+        times: Times,
         wait: Option<&mut LazyWait<'_>>,
     ) -> Result<Appended, PartitionError> {
         self.append_from(Origin::Client, batch, times, wait, |_| Ok(()))
@@ -130,7 +131,7 @@ impl Partition {
         &self,
         expected: Offset,
         batch: RecordBatch,
-        times: (Instant, i64),
+        times: Times,
         wait: Option<&mut LazyWait<'_>>,
     ) -> Result<Appended, PartitionError> {
         self.append_from(Origin::Client, batch, times, wait, |inner| {
@@ -160,11 +161,7 @@ impl Partition {
     }
 
     /// Appends a batch that the broker itself has produced; see [`Partition::watch_commit`].
-    pub fn append_own(
-        &self,
-        batch: RecordBatch,
-        times: (Instant, i64),
-    ) -> Result<Appended, PartitionError> {
+    pub fn append_own(&self, batch: RecordBatch, times: Times) -> Result<Appended, PartitionError> {
         self.append_from(Origin::Coordinator, batch, times, None, |_| Ok(()))
     }
 
@@ -174,7 +171,7 @@ impl Partition {
         &self,
         epoch: LeaderEpoch,
         batch: RecordBatch,
-        times: (Instant, i64),
+        times: Times,
     ) -> Result<Appended, PartitionError> {
         let check = |inner: &Inner| {
             if inner.state.leader_epoch() == epoch {
@@ -204,13 +201,14 @@ impl Partition {
         &self,
         origin: Origin,
         batch: RecordBatch,
-        times: (Instant, i64),
+        times: Times,
         wait: Option<&mut LazyWait<'_>>,
         check: impl FnOnce(&Inner) -> Result<(), PartitionError>,
     ) -> Result<Appended, PartitionError> {
         let header = *batch.header();
         let times = if origin.is_client() {
-            (times.0, self.ordered_ms(&batch, times.1))
+            let now_ms = self.ordered_ms(&batch, times.now_ms);
+            Times { now_ms, ..times }
         } else {
             times
         };
@@ -256,12 +254,13 @@ impl Partition {
     pub fn append_run(
         &self,
         mut batches: Vec<RecordBatch>,
-        times: (Instant, i64),
+        times: Times,
         waits: &mut [LazyWait<'_>],
     ) -> Vec<Result<Appended, PartitionError>> {
         let origin = Origin::Client;
         let ordered_ms = |now_ms, batch| self.ordered_ms(batch, now_ms);
-        let times = (times.0, batches.iter().fold(times.1, ordered_ms));
+        let now_ms = batches.iter().fold(times.now_ms, ordered_ms);
+        let times = Times { now_ms, ..times };
         let headers: Vec<_> = batches.iter().map(|batch| *batch.header()).collect();
         let appended = self.with_lock_timeout(|inner, effects| {
             self.note_refused(inner);
@@ -275,7 +274,7 @@ impl Partition {
             };
             let by_all = waits.iter().any(LazyWait::is_for_all);
             if batches.len() > 1 && inner.may_write_ahead(by_all) {
-                inner.write_ahead(&mut batches, origin, times.1);
+                inner.write_ahead(&mut batches, origin, times.now_ms);
             }
             let appended = batches
                 .into_iter()
@@ -362,12 +361,12 @@ impl Partition {
         effects: &mut Effects,
         origin: Origin,
         batch: RecordBatch,
-        (now, now_ms): (Instant, i64),
+        times: Times,
         wait: Option<&mut LazyWait<'_>>,
     ) -> Result<Appended, PartitionError> {
-        let at = inner.append_at(origin, now_ms);
+        let at = inner.append_at(origin, times.now_ms);
         let header = *batch.header();
-        let appended = self.check_and_write(inner, effects, batch, &at, now, wait.as_deref());
+        let appended = self.check_and_write(inner, effects, batch, &at, times.now, wait.as_deref());
         let (by_all, done) =
             appended.map_err(|error| self.refusal(inner, &header, origin, error))?;
         inner.dir_assignment.space.took(u64::from(done.size_bytes));
@@ -381,7 +380,7 @@ impl Partition {
             let size_bytes = u64::from(done.size_bytes);
             self.counters.produced(records as u64, size_bytes);
             inner.dirty.appended(size_bytes);
-            let (readable, due) = inner.state.appended(end_offset, size_bytes, now);
+            let (readable, due) = inner.state.appended(end_offset, size_bytes, times.now);
             slow = inner.is_to_be_slowed(origin);
             let hurries = slow && inner.state.hurry();
             flush = if hurries { FlushDue::Now } else { due };

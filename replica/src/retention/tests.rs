@@ -9,6 +9,7 @@ use ottla_storage::disk::Disk;
 use ottla_storage::disk::memory::{InjectedError, Injection, Operation};
 
 use super::*;
+use crate::clock::Times;
 use crate::scope::Scope;
 use crate::testing::TestReplicas;
 
@@ -104,7 +105,10 @@ fn a_record_that_is_younger_than_its_batch_claims_keeps_its_segment() {
     young.append(1, None, Some(b"old"), &[]);
     young.append(now_ms - 1_000, None, Some(b"new"), &[]);
     let claiming = young.max_timestamp(1).build().unwrap();
-    let times = (world.now, now_ms);
+    let times = Times {
+        now: world.now,
+        now_ms,
+    };
     partition.append(claiming, times, None).unwrap();
     let checkpoint = Job::Checkpoint(Arc::clone(&partition));
     world.test.replicas.flush.run(checkpoint);

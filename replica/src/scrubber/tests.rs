@@ -9,6 +9,7 @@ use ottla_storage::log::ReadError;
 use ottla_protocol::types::LeaderEpoch;
 
 use super::*;
+use crate::clock::Times;
 use crate::flusher::Job;
 use crate::partition::{Isolation, PartitionError, ReadFrom};
 use crate::scope::Scope;
@@ -38,7 +39,7 @@ fn filled(settings: &[(&str, &str)]) -> (WithScrubber, Arc<Partition>) {
         let mut batch = BatchBuilder::new();
         batch.append(1, Some(&step.to_be_bytes()), Some(&[7; 5_000]), &[]);
         partition
-            .append(batch.build().unwrap(), (now, 1), None)
+            .append(batch.build().unwrap(), Times { now, now_ms: 1 }, None)
             .unwrap();
         partition.seal_active_segment(1).unwrap();
         test.replicas

@@ -190,8 +190,9 @@ impl Tiered<'_> {
     }
 
     async fn entry_at(&self, Offset(offset): Offset) -> Result<Entry, TierError> {
-        let index = (self.of, &*self.root);
-        let entry = poll_fn(|it| (self.tier).poll_entry(index, offset, it.waker(), Entry::clone));
+        let entry = poll_fn(|it| {
+            (self.tier).poll_entry(self.of, &self.root, offset, it.waker(), Entry::clone)
+        });
         match entry.await? {
             Some(entry) if entry.from <= offset => Ok(entry),
             next => {

@@ -245,7 +245,7 @@ impl<'a> Leader<'a> {
 
     /// Returns the part of an index that the metadata has.
     async fn summary(&self, name: IndexName, root: &Root) -> Result<TierIndex, TierError> {
-        let first = self.tier.entries((self.of, root), 0..i64::MAX, 1).await?;
+        let first = self.tier.entries(self.of, root, 0..i64::MAX, 1).await?;
         let last_epoch = root.epoch_history().epoch_of(Offset(root.end - 1));
         Ok(TierIndex {
             version: name.version,

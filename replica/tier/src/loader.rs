@@ -181,7 +181,8 @@ impl Tier {
     /// Calls `read` with the first entry that ends after `offset`, if there is one.
     pub(crate) fn poll_entry<T>(
         &self,
-        (of, root): (PartitionId, &Root),
+        of: PartitionId,
+        root: &Root,
         offset: i64,
         waker: &Waker,
         read: impl FnOnce(&Entry) -> T,
@@ -212,7 +213,8 @@ impl Tier {
     pub(crate) fn poll_chunk(
         &self,
         of: PartitionId,
-        (entry, chunk): (&Entry, &Chunk),
+        entry: &Entry,
+        chunk: &Chunk,
         waker: &Waker,
     ) -> Polled<(Bytes, bool)> {
         let wanted = Wanted::Chunk(entry.name.clone(), chunk.clone());
@@ -242,7 +244,8 @@ impl Tier {
     /// reaches `limit`.
     pub(crate) async fn entries(
         &self,
-        (of, root): (PartitionId, &Root),
+        of: PartitionId,
+        root: &Root,
         offsets: Range<i64>,
         limit: usize,
     ) -> Result<Vec<Entry>, TierError> {

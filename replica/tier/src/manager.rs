@@ -200,10 +200,11 @@ impl Tier {
         let is_active = view.config.tiering.copies() && hidden_id(&partition.topic).is_none();
         let rolled = is_active.then(|| partition.roll_for_tier(object_bytes, self.clock.wall_ms()));
         let sealed_to = rolled.and_then(Result::ok).unwrap_or_default();
-        let left = (view.copy_from(), view.uncopied.about_bytes);
-        let due_to = Leader::next_copy(view, left, sealed_to, object_bytes);
+        let from = view.copy_from();
+        let left_bytes = view.uncopied.about_bytes;
+        let due_to = Leader::next_copy(view, from, left_bytes, sealed_to, object_bytes);
         let due_to = due_to.filter(|_| view.is_leader && is_active);
-        self.status.note_due(partition.key(), (left.0, due_to), now);
+        self.status.note_due(partition.key(), from, due_to, now);
         sealed_to
     }
 

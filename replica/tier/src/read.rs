@@ -195,9 +195,9 @@ impl Tier {
             let offset = collected.read.next_offset.0;
             let add = |entry: &Entry| match entry.from > offset {
                 true => Poll::Ready(Err(self.gap(of, offset..entry.from))),
-                false => self.collect_from(of, entry, (from, upper), &mut collected, waker),
+                false => self.collect_from(of, entry, from, upper, &mut collected, waker),
             };
-            match ready!(self.poll_entry((of, &root), offset, waker, add))? {
+            match ready!(self.poll_entry(of, &root, offset, waker, add))? {
                 Some(added) => ready!(added)?,
                 None => return Poll::Ready(Err(self.gap(of, offset..upper))),
             }
@@ -210,7 +210,7 @@ impl Tier {
         } = collected;
         if read.size_bytes > 0 {
             let count = if is_sequential { AHEAD_CHUNKS } else { 2 };
-            let _ = self.read_ahead((of, &root), read.next_offset.0..upper, count);
+            let _ = self.read_ahead(of, &root, read.next_offset.0..upper, count);
         }
         read.is_partial = read.size_bytes > 0 && read.next_offset < visible_end;
         read.append_metadata = (from.isolation == Isolation::Verbatim).then(|| times.encode());
@@ -234,14 +234,15 @@ impl Tier {
         &self,
         of: PartitionId,
         entry: &Entry,
-        (from, upper): (&ReadFrom, i64),
+        from: &ReadFrom,
+        upper: i64,
         collected: &mut Collected,
         waker: &Waker,
     ) -> Polled<()> {
         let start = collected.read.next_offset.0;
         let head = ready!(self.poll_head(of, entry, waker))?;
         for chunk in self.chunks(&head).filter(|chunk| chunk.end() > start) {
-            let (bytes, is_sequential) = match self.poll_chunk(of, (entry, &chunk), waker) {
+            let (bytes, is_sequential) = match self.poll_chunk(of, entry, &chunk, waker) {
                 Poll::Ready(Ok(found)) => found,
                 _ if collected.read.size_bytes > 0 => break,
                 other => return other.map_ok(drop),
@@ -277,7 +278,8 @@ impl Tier {
     /// one head more, so that the next call can go on at once.
     fn read_ahead(
         &self,
-        (of, root): (PartitionId, &Root),
+        of: PartitionId,
+        root: &Root,
         offsets: Range<i64>,
         mut count: usize,
     ) -> Polled<()> {
@@ -300,9 +302,9 @@ impl Tier {
                 }
                 entry.end()
             };
-            let end = ready!(self.poll_entry((of, root), next, Waker::noop(), load))?;
+            let end = ready!(self.poll_entry(of, root, next, Waker::noop(), load))?;
             next = end.unwrap_or(offsets.end);
-            heads = heads - 1;
+            heads -= 1;
         }
         Poll::Ready(Ok(()))
     }

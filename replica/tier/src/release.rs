@@ -58,7 +58,7 @@ impl Tier {
         offsets: &Range<i64>,
     ) -> Result<Option<Lack>, TierError> {
         let root = self.root(of, state).await?;
-        let entries = self.entries((of, &root), offsets.clone(), usize::MAX);
+        let entries = self.entries(of, &root, offsets.clone(), usize::MAX);
         let entries = entries.await?;
         let mut stored = BTreeSet::new();
         for run in entries.chunk_by(|a, b| a.name.name.generation == b.name.name.generation) {

@@ -38,7 +38,8 @@ impl Tier {
     /// latest at `deadline`.
     pub fn search(
         &self,
-        (of, view): (PartitionId, TierView),
+        of: PartitionId,
+        view: TierView,
         by: ByTime,
         deadline: Instant,
         done: impl FnOnce(Result<Searched, TierError>) + Send + 'static,
@@ -142,7 +143,7 @@ impl Search<'_> {
             if !self.may_improve(entry.largest_timestamp, chunk.pieces()[0].offsets.start) {
                 break;
             }
-            let loaded = poll_fn(|context| tier.poll_chunk(of, (entry, &chunk), context.waker()));
+            let loaded = poll_fn(|context| tier.poll_chunk(of, entry, &chunk, context.waker()));
             let (bytes, _) = loaded.await?;
             for batch in batches(&bytes).filter(|batch| batch.last_offset() >= from) {
                 let header = batch.header();
@@ -152,7 +153,7 @@ impl Search<'_> {
                     continue;
                 }
                 let read = || Ok(bytes.slice_ref(batch.bytes()));
-                let found = search_batch(header, read, (self.by, timestamp), from, limits);
+                let found = search_batch(header, read, self.by, timestamp, from, limits);
                 if let Ok(Some(found)) = found
                     && self.may_improve(found.timestamp, found.offset.0)
                 {

@@ -123,7 +123,8 @@ impl Status {
     pub(crate) fn note_due(
         &self,
         partition: PartitionId,
-        (from, due_to): (Offset, Option<Offset>),
+        from: Offset,
+        due_to: Option<Offset>,
         now: Instant,
     ) {
         let mut backlogs = self.backlogs.lock();

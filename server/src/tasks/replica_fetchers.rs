@@ -215,7 +215,7 @@ impl Follower {
     fn ask(&mut self, request: &FetchRequest) -> Result<(), CallError> {
         let client = self.client()?;
         let response = client.call(FETCH_VERSION, request)?;
-        let times = (self.parts.clock.now(), self.parts.clock.wall_ms());
+        let times = self.parts.clock.times();
         let lost = self.fetcher.received(&self.parts, response, times);
         lost.into_iter()
             .try_for_each(|key| self.restart_at_leader_start(key))

@@ -169,8 +169,7 @@ pub(crate) fn compile(build: &Build, sources: &Path) -> PathBuf {
         let folder = sources.join("rocksdb");
         files.iter().map(|file| folder.join(file)).collect()
     };
-    let mut optimised = paths(optimised);
-    let plain = paths(plain);
+    let (mut optimised, plain) = (paths(optimised), paths(plain));
     optimised.push(sources.join("build_version.cc"));
     // If both groups define a symbol, the linker takes the first, optimised copy.
     let mut objects = groups(build, "optimised", &optimised, OPTIMISED_GROUPS);

@@ -337,7 +337,7 @@ fn has_valid_offsets(piece: &Piece) -> bool {
             return false;
         }
         next = end;
-        size_bytes = size_bytes + batch.size_bytes();
+        size_bytes += batch.size_bytes();
     }
     size_bytes == piece.batches.len()
 }

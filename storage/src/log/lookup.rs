@@ -244,8 +244,14 @@ impl TimeSearch {
             }
             scan.verify(&found).in_segment(&self.dir, segment)?;
             let read = || file.view(found.position..found.end());
-            let wanted = (self.by, least);
-            let record = search_batch(&found.header, read, wanted, self.from, self.record_limits);
+            let record = search_batch(
+                &found.header,
+                read,
+                self.by,
+                least,
+                self.from,
+                self.record_limits,
+            );
             let record = record.in_segment(&self.dir, segment)?;
             if let Some(record) = record {
                 least = record.timestamp.saturating_add(1);
@@ -298,8 +304,14 @@ impl TimeSearch {
             }
             scan.verify(&found).in_segment(&self.dir, segment)?;
             let read = || file.view(found.position..found.end());
-            let wanted = (self.by, timestamp);
-            let record = search_batch(&found.header, read, wanted, self.from, self.record_limits);
+            let record = search_batch(
+                &found.header,
+                read,
+                self.by,
+                timestamp,
+                self.from,
+                self.record_limits,
+            );
             let record = record.in_segment(&self.dir, segment)?;
             if record.is_some() {
                 return Ok(record);
@@ -314,7 +326,8 @@ impl TimeSearch {
 pub fn search_batch(
     header: &BatchHeader,
     read: impl FnOnce() -> std::io::Result<Bytes>,
-    (by, timestamp): (ByTime, i64),
+    by: ByTime,
+    timestamp: i64,
     from: Offset,
     record_limits: RecordLimits,
 ) -> std::io::Result<Option<TimestampOffset>> {

@@ -211,7 +211,7 @@ impl Log {
             let takes = left > 0;
             sparse_bytes += u64::from(place.segment.size_bytes);
             if takes && (place.end > self.sparse_to || sparse_bytes >= SPARSE_BYTES_MAX) {
-                left = left - 1;
+                left -= 1;
                 sparse_bytes = 0;
             }
             takes

@@ -7,6 +7,7 @@ use ottla_coordinator::command::CommitOffsets;
 use ottla_coordinator::transactions::Producer;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::Offset;
+use ottla_replica::clock::Times;
 use ottla_replica::partition::{
     Appended, CommitCondition, Epochs, Guard, Partition, PartitionError,
 };
@@ -41,12 +42,12 @@ impl GroupRuntime {
         partition: &Arc<Partition>,
         marker: &Marker,
         epochs: Epochs,
-        times: (Instant, i64),
+        times: Times,
     ) -> Result<(Option<Appended>, CommitCondition), PartitionError> {
         // There is no shard while the coordinator is loading, even if this broker leads the
         // partition.
         let shard = self.shard_on(partition).ok_or(PartitionError::NotLeader)?;
-        let ended = self.with_shard(&shard, times.0, |operation| {
+        let ended = self.with_shard(&shard, times.now, |operation| {
             GroupService::prepare(operation);
             let ended = partition.end_transaction(marker, epochs, times);
             if let Ok((Some(appended), _)) = &ended {

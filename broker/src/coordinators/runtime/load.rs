@@ -62,7 +62,8 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         summary: &mut LoadSummary,
     ) -> Option<(C::Machine, Offset)> {
         let mut machine = C::Machine::default();
-        let applied_to = state_store.read(partition, self.times(), &mut |key, value| {
+        let times = self.resources.clock.times();
+        let applied_to = state_store.read(partition, times, &mut |key, value| {
             C::replay(&mut machine, partition, Entry::record(key, Some(value)));
         });
         if applied_to.is_none() {

@@ -24,6 +24,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_protocol::types::Offset;
+use ottla_replica::clock::Times;
 use ottla_replica::partition::{Isolation, Partition, PartitionError, Watermarks};
 use ottla_replica::task::Notifier;
 use ottla_storage::image::{Change, Image, ImageError, StateStore, StateStoreHome};
@@ -132,7 +133,7 @@ impl StoreUpdater {
     pub(super) fn read(
         &self,
         partition: &Arc<Partition>,
-        (now, now_ms): (Instant, i64),
+        times: Times,
         visit: &mut dyn FnMut(&[u8], &[u8]),
     ) -> Option<Offset> {
         let home = self.home.as_deref()?;
@@ -141,10 +142,10 @@ impl StoreUpdater {
             return None;
         }
         let mut inner = self.inner.lock();
-        match inner.read(home, partition, now_ms, visit) {
+        match inner.read(home, partition, times.now_ms, visit) {
             Ok(applied_to) => applied_to,
             Err(error) => {
-                self.failed(&mut inner, error, now);
+                self.failed(&mut inner, error, times.now);
                 None
             }
         }
@@ -152,62 +153,57 @@ impl StoreUpdater {
 
     /// Applies new records of `partitions` to the store if an update is due, and returns the latest
     /// time at which to run again. Blocks on the store.
-    fn run(&self, partitions: &[Arc<Partition>], (now, now_ms): (Instant, i64)) -> Option<Instant> {
+    fn run(&self, partitions: &[Arc<Partition>], times: Times) -> Option<Instant> {
         if !self.changed.load(Ordering::Acquire) {
             return None;
         }
         let mut inner = self.inner.lock();
-        let batched = *inner.due.get_or_insert(now + APPLY_EVERY);
+        let batched = *inner.due.get_or_insert(times.now + APPLY_EVERY);
         let due = inner.retry_at.map_or(batched, |retry| retry.max(batched));
-        if now < due {
+        if times.now < due {
             return Some(due);
         }
         inner.due = None;
         inner.retry_at = None;
         self.changed.store(false, Ordering::Release);
-        if self.catch_up(&mut inner, partitions, (now, now_ms)) {
+        if self.catch_up(&mut inner, partitions, times) {
             return None;
         }
         self.changed.store(true, Ordering::Release);
-        inner.due = Some(now + APPLY_EVERY);
+        inner.due = Some(times.now + APPLY_EVERY);
         inner.retry_at.max(inner.due)
     }
 
     /// Applies all committed records and closes the store, at a clean shutdown.
-    fn finish(&self, partitions: &[Arc<Partition>], (now, now_ms): (Instant, i64)) {
+    fn finish(&self, partitions: &[Arc<Partition>], times: Times) {
         let mut inner = self.inner.lock();
         if self.changed.swap(false, Ordering::AcqRel) {
-            self.catch_up(&mut inner, partitions, (now, now_ms));
+            self.catch_up(&mut inner, partitions, times);
         }
         if let Some(store) = &inner.store
             && let Err(error) = store.sync()
         {
-            self.failed(&mut inner, error, now);
+            self.failed(&mut inner, error, times.now);
         }
         inner.close();
     }
 
     /// Applies the committed records of all `partitions`. Returns true if the store has reached the
     /// end of every log.
-    fn catch_up(
-        &self,
-        inner: &mut Inner,
-        partitions: &[Arc<Partition>],
-        (now, now_ms): (Instant, i64),
-    ) -> bool {
+    fn catch_up(&self, inner: &mut Inner, partitions: &[Arc<Partition>], times: Times) -> bool {
         let Some(home) = self.home.as_deref() else {
             return true;
         };
         let mut done = true;
         if let Err(error) = self.remove_obsolete(inner, partitions) {
-            self.failed(inner, error, now);
+            self.failed(inner, error, times.now);
             return false;
         }
         for partition in partitions {
-            match self.apply(inner, home, partition, now_ms) {
+            match self.apply(inner, home, partition, times.now_ms) {
                 Ok(all) => done &= all,
                 Err(UpdateError::Store(error)) => {
-                    self.failed(inner, error, now);
+                    self.failed(inner, error, times.now);
                     return false;
                 }
                 Err(UpdateError::Log(error)) => {
@@ -216,7 +212,7 @@ impl StoreUpdater {
                 Err(UpdateError::RecordsDeleted) => {
                     done = false;
                     if let Err(error) = inner.forget(partition) {
-                        self.failed(inner, error, now);
+                        self.failed(inner, error, times.now);
                         return false;
                     }
                 }

@@ -10,6 +10,7 @@ use ottla_metrics::Metrics;
 use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::{LeaderEpoch, Offset};
+use ottla_replica::clock::Times;
 use ottla_replica::flusher::{FlushQueue, Job};
 use ottla_replica::partition::state::FlushDue;
 use ottla_replica::partition::{Appended, Partition, PartitionError};
@@ -86,7 +87,11 @@ impl<'a> LogWriter<'a> {
             );
             ErrorCode::UNKNOWN_SERVER_ERROR
         })?;
-        let appended = partition.append_own_in(self.leader_epoch, batch, (self.now, now_ms));
+        let times = Times {
+            now: self.now,
+            now_ms,
+        };
+        let appended = partition.append_own_in(self.leader_epoch, batch, times);
         let mut appended = appended.map_err(|error| to_client_error(partition, error))?;
         if self.flush == Flush::Later && appended.flush == FlushDue::Now {
             appended.flush = partition.defer_flush(self.now);

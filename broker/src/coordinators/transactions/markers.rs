@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use ottla_coordinator::transactions::{Generation, PendingMarkers as Decision, Producer};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::{BrokerId, Offset};
+use ottla_replica::clock::Times;
 use ottla_replica::partition::{CommitCondition, Epochs, Partition, PartitionError};
 use ottla_replica::purgatory::LOOK_AGAIN;
 use ottla_storage::log::Marker;
@@ -274,7 +275,10 @@ impl PendingMarkers {
         let written = match partition.leader {
             leader if leader == runtime.coordinator.node_id => {
                 let (marker, epochs) = self.marker(operation.shard);
-                let times = (operation.now, runtime.resources.clock.wall_ms());
+                let times = Times {
+                    now: operation.now,
+                    now_ms: runtime.resources.clock.wall_ms(),
+                };
                 runtime.append_marker(&key.0, key.1, &marker, epochs, times)
             }
             BrokerId::NONE => Err(ErrorCode::LEADER_NOT_AVAILABLE),

@@ -28,6 +28,7 @@ use ottla_protocol::messages::{
 use ottla_protocol::private_tags::{NUMBER_TAG, OWN_EPOCH_TAG, STAMP_TAG};
 use ottla_protocol::topic_name::hidden_id;
 use ottla_protocol::types::{BrokerId, ProducerId};
+use ottla_replica::clock::Times;
 use ottla_replica::partition::{CommitCondition, Epochs, Partition};
 use ottla_replica::purgatory::Waiter;
 use ottla_storage::log::Marker;
@@ -116,7 +117,7 @@ impl TransactionRuntime {
         index: i32,
         marker: &Marker,
         epochs: Epochs,
-        times: (Instant, i64),
+        times: Times,
     ) -> Result<(Arc<Partition>, CommitCondition), ErrorCode> {
         // A coordinator names a topic by its id, whether or not it is hidden.
         let hosted = match hidden_id(topic) {

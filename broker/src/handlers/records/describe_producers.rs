@@ -80,6 +80,7 @@ fn state(id: ProducerId, entry: &ProducerEntry) -> ProducerState {
 mod tests {
     use ottla_protocol::messages::{StrBytes, TopicName};
     use ottla_protocol::{BatchBuilder, ProducerId};
+    use ottla_replica::clock::Times;
 
     use super::*;
     use crate::handlers::testing::TestBroker;
@@ -92,7 +93,10 @@ mod tests {
 
     fn append(broker: &TestBroker, batch: BatchBuilder) {
         let partition = broker.broker.replicas.partitions.get("a", 0).unwrap();
-        let times = (broker.broker.clock.now(), 1);
+        let times = Times {
+            now: broker.broker.clock.now(),
+            now_ms: 1,
+        };
         let appended = partition.append(batch.build().unwrap(), times, None);
         appended.unwrap();
     }

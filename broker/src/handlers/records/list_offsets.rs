@@ -71,7 +71,7 @@ pub fn handle(
     let signal = Arc::clone(ctx.signal);
     let version = ctx.version;
     hosted::when_views_end(ctx, named).then(ctx.now, move |(), now| {
-        let searched = in_tier::search(&broker.logs(), &signal, (version, &request), now);
+        let searched = in_tier::search(&broker.logs(), &signal, version, &request, now);
         searched.then(now, move |in_tier, _| {
             reply(&broker, &signal, Lookup { version, in_tier }, request)
         })

@@ -26,6 +26,7 @@ use ottla_protocol::mirror::MIRROR_ACKS;
 use ottla_protocol::produce_view::{PRODUCE_KEY, ProducePartition, ProduceView};
 use ottla_protocol::produce_writer::{ProducePartitionResponse, ProduceWriter};
 use ottla_protocol::types::Offset;
+use ottla_replica::clock::Times;
 use ottla_replica::flusher::Job;
 use ottla_replica::log_dirs::NoSpace;
 use ottla_replica::metadata::TopicKey;
@@ -218,7 +219,16 @@ fn append_all(
             let outcome = match hosted::partition(&logs, &key, hosted.as_deref(), asked.index) {
                 Ok(partition) => {
                     let batch = records.take(asked, view);
-                    produce.take(&partition, asked.index, batch, (ctx.now, now_ms), waits)
+                    produce.take(
+                        &partition,
+                        asked.index,
+                        batch,
+                        Times {
+                            now: ctx.now,
+                            now_ms,
+                        },
+                        waits,
+                    )
                 }
                 Err((error, leader)) => Outcome::not_hosted(ctx, asked.index, error, leader),
             };
@@ -299,7 +309,7 @@ impl Produce {
         partition: &Arc<Partition>,
         index: i32,
         batch: Result<RecordBatch, Refused>,
-        times: (Instant, i64),
+        times: Times,
         waits: &mut Waits<'_>,
     ) -> Outcome {
         let batch = match batch {
@@ -312,16 +322,20 @@ impl Produce {
         let is_long = work.is_long(batch.header(), self.sender)
             || !self.broker.schemas.passes_at_once(partition, &batch);
         if !is_long && txn_start.is_none() {
-            let validated = work.run(batch, self.sender, times.1).map_err(Refused::from);
+            let validated = work
+                .run(batch, self.sender, times.now_ms)
+                .map_err(Refused::from);
             return self.append_validated(partition, index, validated, times, &mut waits.commits);
         }
         let wait = waits.validations.add_one();
         let validation = if is_long {
             let work = Guard::into_inner(work);
-            Validation::begin(self, partition, txn_start, work, batch, times.1, wait)
+            Validation::begin(self, partition, txn_start, work, batch, times.now_ms, wait)
         } else {
             wait.complete_one();
-            let validated = work.run(batch, self.sender, times.1).map_err(Refused::from);
+            let validated = work
+                .run(batch, self.sender, times.now_ms)
+                .map_err(Refused::from);
             Validation::done(partition, txn_start, validated)
         };
         Outcome {
@@ -342,7 +356,7 @@ impl Produce {
         partition: &Arc<Partition>,
         index: i32,
         validated: Result<RecordBatch, Refused>,
-        times: (Instant, i64),
+        times: Times,
         wait: &mut LazyWait<'_>,
     ) -> Outcome {
         let commit = (self.acks != 0).then_some(&mut *wait);

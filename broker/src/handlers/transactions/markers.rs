@@ -10,6 +10,7 @@ use ottla_protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
 use ottla_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use ottla_replica::clock::Times;
 use ottla_replica::partition::{CommitCondition, Partition};
 
 use crate::broker::Logs;
@@ -24,7 +25,10 @@ pub fn handle(
     request: WriteTxnMarkersRequest,
 ) -> Reply<WriteTxnMarkersResponse> {
     let transactions = &ctx.broker.coordinators.transactions;
-    let times = (ctx.now, logs.clock.wall_ms());
+    let times = Times {
+        now: ctx.now,
+        now_ms: logs.clock.wall_ms(),
+    };
     let mut commit_conditions: Vec<(Arc<Partition>, CommitCondition)> = Vec::new();
     let results = request.markers.iter().map(|wire| {
         let (marker, epochs) = marker_of(wire);

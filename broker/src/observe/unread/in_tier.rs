@@ -70,7 +70,7 @@ impl TieredTimes {
             done(Ok(searched));
             return Some(first_of(searched));
         }
-        tier.search((of, view), by, now + SEARCH_TIMEOUT, done);
+        tier.search(of, view, by, now + SEARCH_TIMEOUT, done);
         Some(First::Unknown)
     }
 }

@@ -62,7 +62,8 @@ struct Builder<'a> {
 
 /// Builds the dead letters for as many of `all` as fit into one batch.
 pub(super) fn build(
-    (log, tier): (&Partition, &Tier),
+    log: &Partition,
+    tier: &Tier,
     group: &str,
     all: &[DeadLetters],
     contents: Contents,
@@ -100,13 +101,20 @@ impl Builder<'_> {
     }
 
     fn read(&self, offset: Offset) -> Result<Chunk, Unbuilt> {
-        let at = (offset, Isolation::ReadUncommitted);
-        let tiered = match Chunk::read(self.log, at.0, at.1) {
+        let isolation = Isolation::ReadUncommitted;
+        let tiered = match Chunk::read(self.log, offset, isolation) {
             Ok(chunk) => return Ok(chunk),
             Err(NoChunk::Failed(error)) => return Err(error.into()),
             Err(NoChunk::Tiered(tiered)) => tiered,
         };
-        match Chunk::poll_tier((self.tier, &tiered), self.log, at, Waker::noop()) {
+        match Chunk::poll_tier(
+            self.tier,
+            &tiered,
+            self.log,
+            offset,
+            isolation,
+            Waker::noop(),
+        ) {
             Poll::Ready(chunk) => Ok(chunk.map_err(Unbuilt::Tier)??),
             Poll::Pending => Err(Unbuilt::Pending),
         }

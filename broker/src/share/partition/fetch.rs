@@ -129,11 +129,13 @@ impl SharePartition {
         while let Some(offset) = in_flight.next_offset(&acquisition, limits)
             && offset < state.readable_end
         {
-            let at = (offset, isolation);
-            let chunk = match state
-                .reader
-                .chunk_at(&self.context, &self.log, at, &self.waiter)
-            {
+            let chunk = match state.reader.chunk_at(
+                &self.context,
+                &self.log,
+                offset,
+                isolation,
+                &self.waiter,
+            ) {
                 Ok(Some(chunk)) => chunk,
                 // Retention has just removed the offset, and the next attempt moves on.
                 Ok(None) | Err(ErrorCode::OFFSET_OUT_OF_RANGE) => break,

@@ -58,7 +58,7 @@ impl StartSearch {
                 let slot = ResultSlot::new(Arc::clone(&share.waiter));
                 let result = Arc::clone(&slot);
                 let done = move |searched| result.set(searched);
-                (context.tier).search((share.log.key(), view), *by, deadline, done);
+                (context.tier).search(share.log.key(), view, *by, deadline, done);
                 *self = StartSearch::InTier(local, slot);
                 None
             }

@@ -53,7 +53,10 @@ pub(super) fn decrypt_pkcs8(info: &[u8], password: &str) -> Result<Vec<u8>, Fail
         "1.2.840.113549.1.12.1.5" => pkcs12(cbc::<Rc2>, 16)?,
         "1.2.840.113549.1.12.1.6" => pkcs12(cbc::<Rc2>, 5)?,
         "1.3.6.1.4.1.42.2.17.1.1" => of_jks(data, &utf16(password)),
-        "1.3.6.1.4.1.42.2.19.1" => of_jceks(data, password, salted()?),
+        "1.3.6.1.4.1.42.2.19.1" => {
+            let (salt, iterations) = salted()?;
+            of_jceks(data, password, salt, iterations)
+        }
         _ => return Err(Failure::Scheme),
     };
     checked(plain)
@@ -129,7 +132,7 @@ fn of_jks(data: &[u8], password: &[u8]) -> Option<Vec<u8>> {
 
 /// Decrypts Java's PBEWithMD5AndTripleDES. Each half of the salt yields half of the key and IV
 /// material.
-fn of_jceks(data: &[u8], password: &str, (salt, iterations): (&[u8], i32)) -> Option<Vec<u8>> {
+fn of_jceks(data: &[u8], password: &str, salt: &[u8], iterations: i32) -> Option<Vec<u8>> {
     let step = |last: Vec<u8>, _| Md5::digest([&last, password.as_bytes()].concat()).to_vec();
     let (left, right) = salt.split_at_checked(4)?;
     let derived = [left, right].map(|half| (0..iterations).fold(half.to_vec(), step));

@@ -107,9 +107,15 @@ impl MappingRules {
             }
             rules.push(match (sides, word.trim()) {
                 (None, "DEFAULT") => Rule::Default,
-                (Some(sides), "") => Rule::replace(sides, str::to_owned)?,
-                (Some(sides), "L") => Rule::replace(sides, str::to_lowercase)?,
-                (Some(sides), "U") => Rule::replace(sides, str::to_uppercase)?,
+                (Some((pattern, replacement)), "") => {
+                    Rule::replace(pattern, replacement, str::to_owned)?
+                }
+                (Some((pattern, replacement)), "L") => {
+                    Rule::replace(pattern, replacement, str::to_lowercase)?
+                }
+                (Some((pattern, replacement)), "U") => {
+                    Rule::replace(pattern, replacement, str::to_uppercase)?
+                }
                 _ => return Err(form()),
             });
             left = rest.trim_start();
@@ -129,10 +135,7 @@ impl MappingRules {
 }
 
 impl Rule {
-    fn replace(
-        (pattern, replacement): (&str, &str),
-        case: fn(&str) -> String,
-    ) -> Result<Rule, String> {
+    fn replace(pattern: &str, replacement: &str, case: fn(&str) -> String) -> Result<Rule, String> {
         let compile = |text: &str| {
             let built = RegexBuilder::new(text)
                 .backtrack_limit(BACKTRACKS_MAX)

@@ -2,6 +2,7 @@
 //! the leader, and truncates records that the leader lacks.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::BytesMut;
 use ottla_config::{Config, TopicConfig};
@@ -13,7 +14,7 @@ use ottla_storage::log::compact::LogAccess;
 use ottla_storage::log::{Log, LogConfig};
 
 use super::*;
-use crate::clock::{Clock, RealClock};
+use crate::clock::{Clock, RealClock, Times};
 use crate::partition::tests::{StoppedWallClock, open};
 use crate::partition::{
     Assignment, Divergence, Follower, Isolation, ReadFrom, Reading, Truncation, flush_policy,
@@ -67,7 +68,10 @@ fn replica_with(log: Log, disk: Arc<MemoryDisk>, me: i32, clock: Arc<dyn Clock>)
 fn try_append(partition: &Partition, value: &[u8]) -> Result<(), PartitionError> {
     let mut batch = BatchBuilder::new();
     batch.append(1, None, Some(value), &[]);
-    let times = (Instant::now(), 1);
+    let times = Times {
+        now: Instant::now(),
+        now_ms: 1,
+    };
     partition
         .append(batch.build().unwrap(), times, None)
         .map(drop)
@@ -132,7 +136,7 @@ fn follow(leader: &Partition, follower: &Partition) -> bool {
             .and_then(|bytes| AppendTimeMetadata::decode(&bytes)),
         removals: read.removals.and_then(|bytes| Removals::decode(&bytes)),
     };
-    let times = (now, 1);
+    let times = Times { now, now_ms: 1 };
     follower
         .append_as_follower(from.leader_epoch, batches, marks, times)
         .unwrap();
@@ -228,7 +232,10 @@ fn acks_1_waits_for_the_leader_and_acks_all_for_those_in_sync() {
         let mut batch = BatchBuilder::new();
         batch.append(1, None, Some(b"a"), &[]);
         let mut wait = LazyWait::new(&signal).for_leader_only(leader_only);
-        let times = (Instant::now(), 1);
+        let times = Times {
+            now: Instant::now(),
+            now_ms: 1,
+        };
         let appended = leader.append(batch.build().unwrap(), times, Some(&mut wait));
         let appended = appended.unwrap();
         (appended, wait.finish())
@@ -261,7 +268,14 @@ fn a_follower_writes_nothing_of_what_it_refuses() {
     let mut waits = [LazyWait::new(&signal), LazyWait::new(&signal)];
     let before = disk.operations();
     let run = vec![batch(b"one"), batch(b"two")];
-    let refused = follower.append_run(run, (Instant::now(), 1), &mut waits);
+    let refused = follower.append_run(
+        run,
+        Times {
+            now: Instant::now(),
+            now_ms: 1,
+        },
+        &mut waits,
+    );
     assert!(refused.iter().all(Result::is_err));
     assert_eq!(disk.operations(), before);
 }
@@ -283,7 +297,15 @@ fn without_append_metadata(follower: &Partition, batches: Vec<RecordBatch>) {
         removals: None,
     };
     follower
-        .append_as_follower(LeaderEpoch(1), batches, marks, (Instant::now(), 700))
+        .append_as_follower(
+            LeaderEpoch(1),
+            batches,
+            marks,
+            Times {
+                now: Instant::now(),
+                now_ms: 700,
+            },
+        )
         .unwrap();
 }
 
@@ -291,7 +313,16 @@ fn without_append_metadata(follower: &Partition, batches: Vec<RecordBatch>) {
 fn a_new_replica_gets_old_times_and_no_thread_of_the_network_reads_them() {
     let (leader, follower, now) = (replica(1), replica(2), Instant::now());
     for n in 0..3_000 {
-        leader.append(record(0, 1), (now, 100 + n), None).unwrap();
+        leader
+            .append(
+                record(0, 1),
+                Times {
+                    now,
+                    now_ms: 100 + n,
+                },
+                None,
+            )
+            .unwrap();
     }
     leader.write_history();
     let from = ReadFrom {
@@ -326,14 +357,18 @@ fn a_new_replica_gets_old_times_and_no_thread_of_the_network_reads_them() {
 #[test]
 fn timestamps_serve_only_between_the_times_that_are_known() {
     let (leader, follower, now) = (replica(1), replica(2), Instant::now());
-    leader.append(record(0, 9_000), (now, 100), None).unwrap();
+    leader
+        .append(record(0, 9_000), Times { now, now_ms: 100 }, None)
+        .unwrap();
     follow(&leader, &follower);
     without_append_metadata(
         &follower,
         vec![record(1, 5), record(2, 150), record(3, 9_000)],
     );
     follower.assign(role(2, 2, 2), now);
-    follower.append(record(0, 5), (now, 200), None).unwrap();
+    follower
+        .append(record(0, 5), Times { now, now_ms: 200 }, None)
+        .unwrap();
     let cuts = [99, 100, 150, 199, 200].map(|time_ms| follower.offset_at(time_ms).unwrap());
     let wanted = [(0, false), (2, true), (3, true), (3, true), (5, false)];
     assert_eq!(cuts.map(|(offset, served)| (offset.0, served)), wanted);
@@ -372,7 +407,14 @@ fn a_new_replica_follows_a_log_that_starts_inside_a_batch() {
         batch.append(1, None, None, &[]);
     }
     leader
-        .append(batch.build().unwrap(), (Instant::now(), 1), None)
+        .append(
+            batch.build().unwrap(),
+            Times {
+                now: Instant::now(),
+                now_ms: 1,
+            },
+            None,
+        )
         .unwrap();
     while follow(&leader, &follower) {}
     leader.delete_records(Some(Offset(2))).unwrap();
@@ -450,7 +492,14 @@ fn committed_records_go_to_the_quarantine_when_the_leader_has_acknowledged_other
     let (leader, follower, disk) = leader_without_committed_records();
     let signal = ConnectionSignal::new(|| {});
     let mut wait = LazyWait::new(&signal).for_leader_only(true);
-    let acknowledged = leader.append(record(0, 1), (Instant::now(), 1), Some(&mut wait));
+    let acknowledged = leader.append(
+        record(0, 1),
+        Times {
+            now: Instant::now(),
+            now_ms: 1,
+        },
+        Some(&mut wait),
+    );
     assert!(acknowledged.unwrap().is_committed);
     assert!(!leader.resign(LeaderEpoch(2), Offset::ZERO).unwrap());
     let overruled = Divergence {
@@ -502,7 +551,13 @@ fn batches_before_one_that_cannot_be_appended_get_their_flush() {
         append_metadata: None,
         removals: None,
     };
-    let (batches, times) = (vec![record(0, 1), of_older_epoch], (Instant::now(), 1));
+    let (batches, times) = (
+        vec![record(0, 1), of_older_epoch],
+        Times {
+            now: Instant::now(),
+            now_ms: 1,
+        },
+    );
     let done = follower.append_as_follower(LeaderEpoch(1), batches, marks, times);
     let done = done.unwrap();
     assert!(
@@ -520,7 +575,10 @@ fn a_leader_without_its_lease_does_not_judge_clients_that_are_further() {
         let mut batch = BatchBuilder::new().producer(ProducerId(5), 0, sequence);
         batch.append(1, None, Some(b"v"), &[]);
         let mut wait = LazyWait::new(&signal);
-        let times = (Instant::now(), 1);
+        let times = Times {
+            now: Instant::now(),
+            now_ms: 1,
+        };
         leader
             .append(batch.build().unwrap(), times, Some(&mut wait))
             .err()

@@ -8,6 +8,7 @@ use ottla_storage::log::compact::LogAccess;
 use ottla_storage::log::{Log, OpenLog};
 
 use super::*;
+use crate::clock::Times;
 use crate::testing::TestReplicas;
 
 const HOUR_MS: i64 = 3_600_000;
@@ -24,7 +25,14 @@ fn written() -> (TestReplicas, Arc<Partition>, [i64; 3]) {
         let mut batch = BatchBuilder::new();
         batch.append(1, Some(b"key"), Some(b"value"), &[]);
         partition
-            .append(batch.build().unwrap(), (clock.now(), time_ms), None)
+            .append(
+                batch.build().unwrap(),
+                Times {
+                    now: clock.now(),
+                    now_ms: time_ms,
+                },
+                None,
+            )
             .unwrap();
         partition.seal_active_segment(time_ms).unwrap();
     }

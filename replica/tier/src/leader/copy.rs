@@ -113,7 +113,8 @@ impl<'a> Leader<'a> {
     /// segments that are due. A full object is copied even from the active segment.
     pub(crate) fn next_copy(
         view: &TierView,
-        (from, left_bytes): (Offset, u64),
+        from: Offset,
+        left_bytes: u64,
         sealed_to: Offset,
         object_bytes: u64,
     ) -> Option<Offset> {
@@ -137,7 +138,7 @@ impl<'a> Leader<'a> {
         let object_bytes = self.tier.config().tier.object_bytes;
         let mut from = self.view.copy_from();
         let mut left_bytes = self.view.uncopied.about_bytes;
-        if Leader::next_copy(&self.view, (from, left_bytes), sealed_to, object_bytes).is_none() {
+        if Leader::next_copy(&self.view, from, left_bytes, sealed_to, object_bytes).is_none() {
             return Ok(false);
         }
         let mut edit = self.edit().await?;
@@ -158,7 +159,7 @@ impl<'a> Leader<'a> {
         }
         let mut uploads = VecDeque::new();
         for _ in 0..STEP_OBJECTS {
-            let next = Leader::next_copy(&self.view, (from, left_bytes), sealed_to, object_bytes);
+            let next = Leader::next_copy(&self.view, from, left_bytes, sealed_to, object_bytes);
             let next = next.map(|end| end.min(others.listed_to));
             let Some(end) = next.filter(|end| from < *end) else {
                 break;
@@ -283,7 +284,7 @@ impl<'a> Leader<'a> {
             let (piece, aborted) = self.partition.read_for_tier(wanted, piece_bytes)?;
             self.describe(&piece, &aborted, &mut builder)?;
             next = piece.offsets.end;
-            size_bytes = size_bytes + piece.batches.len() as u64;
+            size_bytes += piece.batches.len() as u64;
             if expected.is_none() {
                 builder.push(piece, nonce);
                 continue;

@@ -40,7 +40,7 @@ impl Leader<'_> {
         }
         let mut edit = self.edit().await?;
         let all = 0..i64::MAX;
-        let oldest = self.tier.entries((self.of, &edit.root), all, STEP_OBJECTS);
+        let oldest = self.tier.entries(self.of, &edit.root, all, STEP_OBJECTS);
         let oldest = oldest.await?;
         let root = &mut edit.root;
         let retention = &self.view.retention;

@@ -20,8 +20,9 @@ impl Leader<'_> {
         let clock = &self.tier.clock;
         let (quarantine, appended) = partition.catch_up_with_tier(
             self.state.index.version,
-            (root.epoch_history(), &root.open_transactions()),
-            (clock.now(), clock.wall_ms()),
+            root.epoch_history(),
+            &root.open_transactions(),
+            clock.times(),
         )?;
         self.tier.flush.arrange_replicated(partition, appended);
         tracing::warn!(

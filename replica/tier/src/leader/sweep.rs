@@ -42,7 +42,7 @@ impl Leader<'_> {
         let cursor = match &sweep.cursor {
             Some(cursor) => cursor.clone(),
             None if is_backed_up => {
-                let first = tier.entries((of, &root), 0..i64::MAX, 1).await?;
+                let first = tier.entries(of, &root, 0..i64::MAX, 1).await?;
                 let first = first.first().map(|entry| entry.name.name.generation);
                 Name::behind(first.unwrap_or(root.generation), root.start)
             }
@@ -57,7 +57,7 @@ impl Leader<'_> {
         let names = Vec::from_iter(texts.iter().filter_map(|text| Name::parse(text)));
         let stored = BTreeSet::from_iter(texts);
         let offsets = offsets_of_page(&cursor, &names, last.as_deref());
-        let entries = tier.entries((of, &root), offsets, usize::MAX);
+        let entries = tier.entries(of, &root, offsets, usize::MAX);
         let mut lacks = Vec::new();
         let mut listed = BTreeSet::new();
         for entry in entries.await? {

@@ -153,7 +153,7 @@ impl Tier {
             return Ok(false);
         }
         let root = self.root(of, state).await?;
-        let entries = self.entries((of, &root), offsets.clone(), usize::MAX);
+        let entries = self.entries(of, &root, offsets.clone(), usize::MAX);
         let entries = entries.await?;
         Ok(match suspect {
             Suspect::Records(name) => entries.iter().any(|entry| entry.name == *name),

@@ -5,6 +5,7 @@
 //! transactions) is collected along the way and compared with the derived files.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use ottla_protocol::types::Offset;
 
@@ -332,14 +333,14 @@ impl<'a> Walk<'a> {
                 self.end == next
             });
             if whole && scan.is_zero_from(position)? {
-                self.written_ahead(log, (position, scan.end));
+                self.written_ahead(log, position..scan.end);
                 return Ok(());
             }
             scan.expected = self.end;
             let valid = scan.find_valid(position + 1)?;
             let until = valid.map_or(scan.end, |found| found.position);
             let until_offset = valid.map(|found| found.header.base_offset).or(next);
-            self.damage(log, (position, until), fault, until_offset);
+            self.damage(log, position..until, fault, until_offset);
             scan.position = until;
             let resume = until_offset.unwrap_or(self.end);
             indexes.skip(
@@ -412,7 +413,7 @@ impl<'a> Walk<'a> {
     }
 
     /// Reports a corrupt byte range. `until` is the offset at which the log continues, if it does.
-    fn damage(&mut self, log: &str, bytes: (u64, u64), fault: Fault, until: Option<Offset>) {
+    fn damage(&mut self, log: &str, bytes: Range<u64>, fault: Fault, until: Option<Offset>) {
         let end = self.end;
         let finding = if until.is_none() && end >= self.expected.recovery_point {
             let what = format!("an unfinished write at the end ({fault})");
@@ -422,16 +423,16 @@ impl<'a> Walk<'a> {
             self.damaged.push((at, self.check.batches));
             self.report(log, Severity::Damage, Subject::Records, &fault.to_string())
         };
-        finding.bytes = Some(bytes);
+        finding.bytes = Some((bytes.start, bytes.end));
         finding.offsets = Some((end, until));
     }
 
     /// Reports zeros that Ottla, or Kafka with `preallocate`, wrote ahead of the records.
-    fn written_ahead(&mut self, log: &str, bytes: (u64, u64)) {
+    fn written_ahead(&mut self, log: &str, bytes: Range<u64>) {
         let what = "zeros were written ahead of the records; the next start truncates them";
         let finding = self.report(log, Severity::Note, Subject::Records, what);
-        finding.bytes = Some(bytes);
-        self.check.bytes -= bytes.1 - bytes.0;
+        finding.bytes = Some((bytes.start, bytes.end));
+        self.check.bytes -= bytes.end - bytes.start;
     }
 
     /// Reports a gap in the offsets. It is expected after compaction, and means data loss

@@ -153,7 +153,7 @@ impl Repair<'_> {
         let io = |error| LogError::io(path(self.dir, base, SegmentFile::Log), error);
         let file = self.disk.open(&log).map_err(io)?;
         let size = file.len_bytes().map_err(io)?;
-        let kept = self.keep(&*file, base, (position, size))?;
+        let kept = self.keep(&*file, base, position..size)?;
         self.quarantine_indexes(base)?;
         if !self.options.dry_run {
             file.truncate(position)
@@ -174,14 +174,14 @@ impl Repair<'_> {
         &mut self,
         file: &dyn DiskFile,
         base: Offset,
-        bytes: (u64, u64),
+        bytes: Range<u64>,
     ) -> Result<String, LogError> {
         let log = SegmentFile::Log.name(base);
-        let kept = self.quarantine_path(&format!("{log}.{}-{}", bytes.0, bytes.1))?;
+        let kept = self.quarantine_path(&format!("{log}.{}-{}", bytes.start, bytes.end))?;
         if !self.options.dry_run {
             let copy = || -> io::Result<()> {
                 let to = self.disk.create(&kept)?;
-                copy_bytes(file, bytes.0..bytes.1, &*to, 0)?;
+                copy_bytes(file, bytes, &*to, 0)?;
                 to.sync_data()?;
                 self.disk.sync_dir(crate::disk::parent(&kept))
             };
@@ -198,7 +198,7 @@ impl Repair<'_> {
         for hole in holes {
             let (from, until) = hole.bytes;
             let kept = if from < until {
-                Some(self.keep(&*file, base, hole.bytes)?)
+                Some(self.keep(&*file, base, from..until)?)
             } else {
                 None
             };

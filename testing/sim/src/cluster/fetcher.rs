@@ -164,9 +164,9 @@ impl SimFetcher {
             }
             Some((Awaited::Records, _)) => {
                 let (_, mut response) = decode::<FetchResponse>(frame, FETCH_VERSION)?;
-                let times = (me.clock.now(), me.clock.wall_ms());
+                let times = me.clock.times();
                 if let Some(defect) = defect {
-                    corrupt(&mut response, defect, times.1);
+                    corrupt(&mut response, defect, times.now_ms);
                 }
                 line.lost = self
                     .fetcher

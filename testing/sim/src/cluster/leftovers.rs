@@ -149,11 +149,11 @@ impl Leftovers {
             let (Some(broker), Some(replica)) = (machine.broker(), replica(machine)) else {
                 continue;
             };
-            let times = (broker.clock.now(), broker.clock.wall_ms());
+            let times = broker.clock.times();
             let key = [self.rng.random_range(0..KEYS)];
             let mut batch = BatchBuilder::new();
             batch.append(
-                times.1,
+                times.now_ms,
                 Some(&key),
                 Some(replica.topic_id.0.as_bytes()),
                 &[],

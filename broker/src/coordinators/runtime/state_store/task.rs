@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use ottla_replica::clock::Times;
 use ottla_replica::partition::Partition;
 use ottla_replica::task::{self, Task};
 
@@ -24,7 +25,10 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
     /// Applies committed records to the state store if an update is due, and returns the latest
     /// time at which to run again. Blocks on the store.
     pub fn update_state_store(&self, now: Instant) -> Option<Instant> {
-        let times = (now, self.resources.clock.wall_ms());
+        let times = Times {
+            now,
+            now_ms: self.resources.clock.wall_ms(),
+        };
         let replicas = self.local_replicas();
         if replicas.iter().all(|partition| partition.is_led_here()) {
             return self.state_store.run(&replicas, times);
@@ -40,7 +44,7 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
     /// Applies all committed records and closes the state store. Call it before closing the logs.
     pub fn close_state_store(&self) {
         self.state_store
-            .finish(&self.local_replicas(), self.times());
+            .finish(&self.local_replicas(), self.resources.clock.times());
     }
 
     /// The number of committed records that are not in the state store yet.

@@ -11,6 +11,7 @@ use ottla_protocol::messages::offset_commit_request::{
 };
 use ottla_protocol::messages::*;
 use ottla_protocol::types::TopicId;
+use ottla_replica::clock::Times;
 use ottla_storage::image::MemoryStore;
 use uuid::Uuid;
 
@@ -109,8 +110,8 @@ fn restarted(broker: &TestBroker, home: Arc<dyn StateStoreHome>) -> StoreUpdater
     images
 }
 
-fn times(broker: &TestBroker) -> (Instant, i64) {
-    (broker.broker.clock.now(), broker.broker.clock.wall_ms())
+fn times(broker: &TestBroker) -> Times {
+    broker.broker.clock.times()
 }
 
 /// Returns the applied offset of each partition's image, read directly from the store.
@@ -170,10 +171,17 @@ fn nothing_is_opened_before_a_group_has_written() {
     }
     let broker = broker();
     let images = restarted(&broker, Arc::new(Never));
-    let (now, now_ms) = times(&broker);
-    assert!(images.run(&logs(&broker.broker), (now, now_ms)).is_some());
+    let Times { now, now_ms } = times(&broker);
+    assert!(
+        images
+            .run(&logs(&broker.broker), Times { now, now_ms })
+            .is_some()
+    );
     let later = now + APPLY_EVERY;
-    assert_eq!(images.run(&logs(&broker.broker), (later, now_ms)), None);
+    assert_eq!(
+        images.run(&logs(&broker.broker), Times { now: later, now_ms }),
+        None
+    );
 }
 
 #[test]
@@ -225,11 +233,15 @@ fn what_is_not_committed_is_not_in_the_image() {
         .write(&shard, now, |machine, context| {
             machine.delete_offsets(context, "a", &deletes).unwrap();
         });
-    let (now, now_ms) = times(&broker);
+    let Times { now, now_ms } = times(&broker);
     let later = now + APPLY_EVERY;
     let images = &broker.broker.coordinators.groups.state_store;
-    assert!(images.run(&logs(&broker.broker), (now, now_ms)).is_some());
-    let next = images.run(&logs(&broker.broker), (later, now_ms));
+    assert!(
+        images
+            .run(&logs(&broker.broker), Times { now, now_ms })
+            .is_some()
+    );
+    let next = images.run(&logs(&broker.broker), Times { now: later, now_ms });
     assert_eq!(
         next,
         Some(later + APPLY_EVERY),
@@ -462,9 +474,9 @@ fn a_store_that_fails_is_tried_again_later_and_costs_no_commit() {
             };
             let images = restarted(&broker, Arc::new(home.clone()));
             home.failures.store(failures, Ordering::Relaxed);
-            let (mut now, now_ms) = times(&broker);
+            let Times { mut now, now_ms } = times(&broker);
             let mut runs = 0;
-            while let Some(next) = images.run(&logs(&broker.broker), (now, now_ms)) {
+            while let Some(next) = images.run(&logs(&broker.broker), Times { now, now_ms }) {
                 // Groups keep working despite the failure.
                 commit(&broker, "a", 0, runs);
                 runs += 1;

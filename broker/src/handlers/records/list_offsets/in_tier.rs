@@ -34,7 +34,8 @@ fn partition_of(logs: &Logs<'_>, name: &str, index: i32) -> Option<Arc<Partition
 pub(super) fn search(
     logs: &Logs<'_>,
     signal: &Arc<ConnectionSignal>,
-    (version, request): (i16, &ListOffsetsRequest),
+    version: i16,
+    request: &ListOffsetsRequest,
     now: Instant,
 ) -> Reply<TierResults> {
     let mut searches = BTreeMap::new();
@@ -67,7 +68,7 @@ pub(super) fn search(
             results.lock().insert(id, Some(result));
             waiter.fire();
         };
-        logs.broker.tier.search((id, view), by, now + timeout, done);
+        logs.broker.tier.search(id, view, by, now + timeout, done);
     }
     Reply::when(waiter, now + timeout, move |is_late| {
         let mut results = results.lock();

@@ -13,6 +13,7 @@ use std::time::Instant;
 use bytes::BytesMut;
 use ottla_protocol::batch::{BatchHeader, RecordBatch};
 use ottla_protocol::produce_view::ProduceView;
+use ottla_replica::clock::Times;
 use ottla_replica::metadata::TopicKey;
 use ottla_replica::partition::Partition;
 use ottla_replica::purgatory::{ConnectionSignal, LazyWait};
@@ -101,7 +102,10 @@ impl ProduceCoalescer {
         let run = std::mem::take(&mut self.run);
         let Some(first) = run.first() else { return };
         let partition = Arc::clone(&first.partition);
-        let times = (first.now, first.produce.broker.logs().clock.wall_ms());
+        let times = Times {
+            now: first.now,
+            now_ms: first.produce.broker.logs().clock.wall_ms(),
+        };
         let wait =
             |one: &Single| LazyWait::new(signal).for_leader_only(one.produce.acks != ALL_IN_SYNC);
         let mut waits: Vec<_> = run.iter().map(wait).collect();
@@ -111,7 +115,7 @@ impl ProduceCoalescer {
             let (mut produce, index, timeout_ms) = request;
             let outcome = produce.appended(&partition, index, appended, &mut wait);
             produce.partitions.push(outcome);
-            self.done.push(reply(produce, wait, times.0, timeout_ms));
+            self.done.push(reply(produce, wait, times.now, timeout_ms));
         }
     }
 

@@ -141,7 +141,7 @@ impl Produce {
         let clock = &self.broker.clock;
         let flush = &self.broker.replicas.flush;
         let partition = task.partition;
-        let times = (clock.now(), clock.wall_ms());
+        let times = clock.times();
         match task.order {
             Order::GetEnd => Ok((partition.end_with_condition(false)?, false)),
             Order::GetEndIfReleased => {
@@ -153,7 +153,7 @@ impl Produce {
                 let may_pass_hold = !at.is_lost
                     && !partition.config().is_being_restored
                     && partition.log_dir().space.state().is_low();
-                let range = BatchRange::check(at, task.batches, times.1)?;
+                let range = BatchRange::check(at, task.batches, times.now_ms)?;
                 let arrange = |done| flush.arrange_replicated(&partition, done);
                 let (appended, has_risen) = partition.append_batch_range(range, arrange, times)?;
                 if has_risen && may_pass_hold {

@@ -8,6 +8,7 @@ use ottla_coordinator::transactions::{Generation, Partitions, Producer};
 use ottla_protocol::batch::{BatchHeader, RecordBatch};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::Offset;
+use ottla_replica::clock::Times;
 use ottla_replica::partition::{Guard, Partition, TransactionStatus};
 use ottla_replica::purgatory::{LazyWait, Waiter};
 
@@ -119,7 +120,7 @@ impl Produce {
         index: i32,
         txn_start: TransactionStart,
         batch: RecordBatch,
-        times: (Instant, i64),
+        times: Times,
         wait: &mut LazyWait<'_>,
     ) -> Outcome {
         let commit = (self.acks != 0).then_some(&mut *wait);

@@ -16,7 +16,7 @@ use std::time::Instant;
 
 use ottla_protocol::batch::RecordBatch;
 use ottla_protocol::error::ErrorCode;
-use ottla_replica::clock::deadline_after_ms;
+use ottla_replica::clock::{Times, deadline_after_ms};
 use ottla_replica::partition::{Partition, PartitionError};
 use ottla_replica::purgatory::{LOOK_AGAIN, LazyWait, ProduceWait, Waiter};
 use ottla_storage::log::RecordValidator;
@@ -243,7 +243,7 @@ impl ParkedProduce {
             };
             let index = outcome.index;
             let validated = validation.validated.lock().take();
-            let times = (now, now_ms);
+            let times = Times { now, now_ms };
             let partition = &validation.partition;
             self.produce.partitions[at] = match (validated, validation.txn_start) {
                 (Some(validated), Some(txn_start)) => {
