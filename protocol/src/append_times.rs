@@ -1,4 +1,4 @@
-//! The encoding of a log's append times and of the edges of its state window, as they are sent to
+//! The encoding of a log's append times and of the bounds of its state window, as they are sent to
 //! followers, mirrors and archives. A cut is a point in a topic's history, and the window is the
 //! range of cuts at which the topic's state can still be read.
 //!

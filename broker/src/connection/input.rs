@@ -291,7 +291,7 @@ mod tests {
         while !rest.is_empty() {
             let buffer = input.buffer();
             let spare = buffer.capacity() - buffer.len();
-            assert!(spare > 0, "the buffer always has room");
+            assert!(spare > 0, "the buffer always has spare capacity");
             let (now, later) = rest.split_at(rest.len().min(spare));
             buffer.put_slice(now);
             rest = later;

@@ -25,7 +25,7 @@ pub struct DiskProblem {
     pub partitions: BTreeSet<(TopicId, i32)>,
 }
 
-/// The latest disk trouble report of each node that has a stalled or full disk.
+/// The latest disk problem report of each node that has a stalled or full disk.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct DiskProblems(pub BTreeMap<BrokerId, DiskProblem>);
 

@@ -147,7 +147,7 @@ impl Log {
     }
 
     /// Applies the append-time metadata of another log's batches after they were appended. Its
-    /// compaction edge must be applied beforehand, with [`Timeline::note_compaction`].
+    /// compaction bound must be applied beforehand, with [`Timeline::note_compaction`].
     pub fn inherit(&mut self, append_metadata: &AppendTimeMetadata) {
         self.inherit_times(append_metadata);
         let mut memory = self.timeline().memory.lock();

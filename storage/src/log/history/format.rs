@@ -1,4 +1,4 @@
-//! The files of append times and of the window's edges, as bytes. No I/O.
+//! The files of append times and of the window's bounds, as bytes. No I/O.
 //!
 //! This adds frames and checksums to the encoding of [`ottla_protocol::append_times`].
 
@@ -19,8 +19,8 @@ pub(super) struct Frame {
     pub(super) spans: Vec<Span>,
 }
 
-/// Encodes a window file. It starts with a frame that holds the first edge, which is all that
-/// release 0.2.0 reads. A 32-bit length, a CRC-32C, the first edge again and `more` follow.
+/// Encodes a window file. It starts with a frame that holds the first bound, which is all that
+/// release 0.2.0 reads. A 32-bit length, a CRC-32C, the first bound again and `more` follow.
 pub(super) fn encode_bounds(first: &WindowBound, more: &[WindowBound]) -> BytesMut {
     let mut body = BytesMut::new();
     let mut out = BytesMut::new();
@@ -33,7 +33,7 @@ pub(super) fn encode_bounds(first: &WindowBound, more: &[WindowBound]) -> BytesM
     out
 }
 
-/// Decodes an edge and the further edges, which are missing if release 0.2.0 wrote the file last.
+/// Decodes an bound and the further bounds, which are missing if release 0.2.0 wrote the file last.
 pub(super) fn decode_bounds(bytes: &[u8]) -> Option<(WindowBound, Vec<WindowBound>)> {
     let reader = &mut Reader::new(bytes);
     let bound = WindowBound::read(&mut frame_body(reader)?)?;
