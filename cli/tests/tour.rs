@@ -54,6 +54,7 @@ pages! {
     start_tutorial: "docs/start/tutorial.md" with_broker;
     use_clients: "docs/use/clients.md" with_broker;
     use_command_line: "docs/use/command-line.md" with_broker;
+    use_erase: "docs/use/erase.md" with_broker;
     use_folds: "docs/use/folds.md" with_broker;
     use_queues: "docs/use/queues.md" with_broker;
     use_rewind: "docs/use/rewind.md" with_broker;

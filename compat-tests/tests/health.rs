@@ -150,7 +150,8 @@ fn a_log_that_the_metadata_does_not_know_is_listed_and_removed_on_request() -> R
     let broker = Broker::start(settings)?;
     let words = ["other-0.", "-stray", "--remove-strays"];
     eventually(|| says(&broker, "cluster logdirs", 0, &words))?;
-    says(&broker, "cluster health", 0, &["remark: Node 1: A folder"])?;
+    let remark = ["remark: Node 1: A folder", "next (stray_folders): "];
+    says(&broker, "cluster health", 0, &remark)?;
     let mut names = std::fs::read_dir(&data)?
         .flatten()
         .map(|entry| entry.path());

@@ -83,6 +83,6 @@ fn print(findings: &Findings, client: &ClientArgs) {
     }
     for remark in &findings.remarks {
         let summary = remark.summary(NAMED_MAX);
-        notice!("remark: {summary}\n  next: {}", remark.next);
+        notice!("remark: {summary}\n  next ({}): {}", remark.id, remark.next);
     }
 }
