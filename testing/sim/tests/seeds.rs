@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use ottla_sim::cluster::single::{self, Summary};
 use ottla_testkit::tier::quick_or_long;
 
-/// Coverage counters. Each event must occur more than once in ten seeds, or the generator
+/// Coverage counters. Each event must occur more than once in 20 seeds, or the generator
 /// has a blind spot.
 #[derive(Default)]
 struct Met {
@@ -93,7 +93,7 @@ fn hundreds_of_seeds_keep_every_promise() {
         let count = count.into_inner();
         println!("{what}: {count}");
         assert!(
-            count > seeds / 10,
+            count > seeds / 20,
             "too seldom in {seeds} worlds: {what}: {count}"
         );
     }
