@@ -19,13 +19,17 @@ fn run_flows(brokers: usize) {
 }
 
 #[test]
-fn every_flow_works_on_one_broker() {
-    require!(BROWSER);
-    run_flows(1);
-}
-
-#[test]
 fn every_flow_works_on_three_brokers_of_which_one_is_dead() {
     require!(BROWSER);
     run_flows(3);
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn every_flow_works_on_one_broker() {
+        require!(BROWSER);
+        run_flows(1);
+    }
 }

@@ -1,5 +1,5 @@
 //! Checks that `docs/reference/cli.md` matches the binary's own help, and that
-//! `docs/reference/errors.md` matches the output of `ottla error`. `UPDATE=1` regenerates the pages.
+//! `docs/reference/errors.md` matches the output of `ottla error`. `UPDATE=1` rewrites both.
 
 use std::fmt::Write as _;
 use std::path::Path;

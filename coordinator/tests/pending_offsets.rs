@@ -171,7 +171,8 @@ proptest! {
         for (offset, step) in (0i64..).zip(steps) {
             match step {
                 Step::Commit(None, at) => {
-                    let done = execute(&mut machine, &mut log, |m, t| m.commit(t, commit(at, offset)));
+                    let request = commit(at, offset);
+                    let done = execute(&mut machine, &mut log, |m, t| m.commit(t, request));
                     prop_assert_eq!(done, Ok(vec![ErrorCode::NONE]));
                 }
                 Step::Commit(Some(producer), at) => {

@@ -16,8 +16,8 @@ closes the connection, except that an unsupported version of ApiVersions is answ
 From the *flexible* version on, headers and bodies carry tagged fields.
 
 APIs that Ottla does not implement are not in the table. GetTelemetrySubscriptions and
-PushTelemetry are advertised only while a [subscription](../operate/monitoring.md#metrics-of-clients)
-exists.
+PushTelemetry are advertised only while a
+[subscription](../operate/monitoring.md#metrics-of-clients) exists.
 
 This page is generated from the table in `broker/src/api.rs`.
 

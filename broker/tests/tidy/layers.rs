@@ -365,7 +365,7 @@ const EDGES: &[&str] = &[
     "storage/src/disk",
     "storage/src/image/rocks.rs",
     "replica/src/clock.rs",
-    "broker/src/logging",
+    "broker/src/observe/logging",
     "libs/config/src/load",
     "testing/sim/src/bin",
 ];
@@ -496,7 +496,7 @@ const PATH_ENDINGS: &[&str] = &[".rs", ".md", ".toml", ".sh", ".tsv", ".py", ".m
 pub(crate) fn named_paths(line: &str) -> Vec<&str> {
     let is_path_char = |c: char| c.is_ascii_alphanumeric() || "_-./*{}<>~$".contains(c);
     let tokens = line.split(|c: char| !is_path_char(c));
-    let tokens = tokens.map(|token| token.trim_matches('.').trim_start_matches("./"));
+    let tokens = tokens.map(|token| token.trim_end_matches('.').trim_start_matches("./"));
     tokens.filter(|token| is_named_path(token)).collect()
 }
 

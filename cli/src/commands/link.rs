@@ -216,8 +216,8 @@ fn show(status: &Status, output: OutputFormat) {
         } else {
             json!(one.health)
         };
-        let last_error = one.last_error.as_ref();
-        let last_error = last_error.map(|(time_ms, cause)| format!("{} {cause}", show_time(*time_ms)));
+        let show = |(time_ms, cause): &(i64, String)| format!("{} {cause}", show_time(*time_ms));
+        let last_error = one.last_error.as_ref().map(show);
         "topic" => one.at.0,
         "partition" => one.at.1,
         "state" => state,

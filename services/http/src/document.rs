@@ -13,13 +13,13 @@ use crate::{openapi, registry};
 const INTRODUCTION: &str = "\
 # HTTP routes
 
-This page lists every route with an example. [http.md](../use/http.md) describes the rules and limits.
+This page lists every route with an example. [http.md](../use/http.md) describes the rules.
 The examples build on each other and run unchanged against a new `ottla dev`; `...` marks omitted
 text. A broker serves the schema of each response at `/docs` and `/openapi.json`. The page is
 generated from the table in `services/http/src/table.rs`.
 
-A route with the input `dry_run` takes [all its inputs](../use/http.md#changes-and-dry-runs) from the
-query or from the body. The tables name the usual place.
+A route with the input `dry_run` takes [all its inputs](../use/http.md#changes-and-dry-runs) from
+the query or from the body. The tables name the usual place.
 
 Any route may also return these responses:
 
