@@ -555,6 +555,20 @@ fn dev(folder: TempDir, port: u16, flags: &str) -> (Shell, Vec<Pid>) {
 }
 
 #[test]
+fn a_compaction_by_command_reaches_every_replica_or_names_the_broker_that_it_missed() {
+    let (shell, pids) = three_brokers();
+    shell.run(
+        "create t -p 1 -r 3 -c cleanup.policy=compact
+        put t a=secret a=; await '[ $(grep -rl --include=*.log secret data* | wc -l) = 3 ]'
+        await 'ottla topic compact t && ! grep -r --include=*.log secret data*'",
+    );
+    kill_process(pids[2], Signal::STOP).unwrap();
+    shell.run("await '! ottla cluster health --timeout 2s'");
+    shell.tells(7, "ottla topic compact t", "on broker 3 are not compacted");
+    kill_process(pids[2], Signal::CONT).unwrap();
+}
+
+#[test]
 fn dev_on_the_folder_of_three_brokers_starts_them() {
     let (shell, _) = three_brokers();
     shell.run("put t a=1");
