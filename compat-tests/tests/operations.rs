@@ -294,4 +294,5 @@ fn with_continuous_balancing_a_restarted_broker_leads_again() -> Result<()> {
             .count()
             >= 3)
     })
+    .with_context(|| ottla_ok(b, "topic describe t").unwrap_or_default())
 }
