@@ -286,13 +286,11 @@ fn with_continuous_balancing_a_restarted_broker_leads_again() -> Result<()> {
     cluster.take(3)?.stop()?;
     cluster.begin(3)?;
     cluster.wait_until_ready()?;
+    // A consumer must not ask: it would create `__consumer_offsets`, and beside those 50 leaders
+    // the balancer tolerates two misplaced ones.
     until_true("broker 3 has its share of the leaders", || {
-        Ok(cluster
-            .places("t")?
-            .iter()
-            .filter(|one| one.leader == 3)
-            .count()
-            >= 3)
+        let places = ottla_ok(b, "topic describe t -o csv").unwrap_or_default();
+        let leaders = places.lines().filter_map(|row| row.split(',').nth(2));
+        Ok(leaders.filter(|leader| *leader == "3").count() >= 3)
     })
-    .with_context(|| ottla_ok(b, "topic describe t").unwrap_or_default())
 }
