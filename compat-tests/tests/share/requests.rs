@@ -67,19 +67,10 @@ fn carry_out(side: &str) -> Result<Answers> {
     Ok(answers)
 }
 
-/// On a busy machine, Kafka sometimes does not count the delivery to a member that disconnects. It
-/// therefore gets a second attempt, which a wrong script fails too. Ottla gets only one.
-fn carry_out_on_kafka() -> Result<Answers> {
-    carry_out("kafka").or_else(|error| {
-        eprintln!("the first attempt failed: {error:#}");
-        carry_out("kafka")
-    })
-}
-
 #[test]
 fn requests_and_tools_get_the_same_answers_as_from_apache_kafka() -> Result<()> {
     require!(JAVA, GO_CLIENTS);
-    compare_with_kafka("share-groups", &carry_out("ottla")?, carry_out_on_kafka)
+    compare_with_kafka("share-groups", &carry_out("ottla")?, || carry_out("kafka"))
 }
 
 #[test]

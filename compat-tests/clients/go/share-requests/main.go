@@ -11,7 +11,8 @@
 //
 // An indented line continues the previous one. A line that begins with "kafka:" or "ottla:" is for
 // that broker only. A command applies to the group and topic of the last "use" or "queue", unless
-// it has the option group= or topic=. With user=, it logs in at SASL_ADDRESS.
+// it has the option group= or topic=. With user=, it logs in at SASL_ADDRESS. An answer that depends
+// on timing is written as "ONE or OTHER".
 package main
 
 import (
@@ -169,15 +170,16 @@ func check(lineNumber int, line string) bool {
 	}
 	expected = strings.Join(strings.Fields(expected), " ")
 	var answer string
+	isExpected := func() bool { return slices.Contains(strings.Split(expected, " or "), answer) }
 	until(func() bool {
 		answer = run("%s", request)
-		return answer == expected || !repeats || expected == ""
+		return isExpected() || !repeats || expected == ""
 	})
-	if answer != expected {
+	if !isExpected() {
 		fmt.Printf("line %d (%s): %s\n  expected: %s\n  answered: %s\n",
 			lineNumber, current, request, expected, answer)
 	}
-	return answer == expected
+	return isExpected()
 }
 
 func main() {
