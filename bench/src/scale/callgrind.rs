@@ -61,7 +61,7 @@ impl Counted {
         };
         let script = format!(
             "#!/bin/sh\nexec valgrind -q --tool=callgrind --vgdb=no --collect-bus=yes {only} \
-             --compress-strings=no --dump-before={MARK} \
+             --compress-strings=no --dump-instr=yes --dump-line=no --dump-before={MARK} \
              --callgrind-out-file=\"${{0%/*}}/counts\" \"${{0%/*}}/ottla\" \"$@\"\n"
         );
         let mut places = places.clone();
@@ -101,27 +101,34 @@ impl Counted {
     }
 }
 
-/// Sums a file in callgrind's format.
+/// Sums a file in callgrind's format, with one cost line for each instruction.
+///
+/// The number after `calls=` includes calls from outside the scope, such as those of background
+/// threads. The cost of the call instruction, in the line before it, does not.
 fn parse(text: &str, requests: f64) -> Result<Counts> {
     let (mut instructions, mut atomics, mut allocations) = (0.0, 0.0, 0.0);
     let (mut is_ours, mut allocates) = (false, false);
+    let mut last_cost = 0.0;
     let number = |line: &str, at| line.split(' ').nth(at).map_or(Ok(0.0), str::parse::<f64>);
     let mut lines = text.lines();
     while let Some(line) = lines.next() {
         match line.split_once('=') {
             Some(("ob", object)) => is_ours = object.ends_with("/ottla"),
+            Some(("fn", _)) => last_cost = 0.0,
             Some(("cfn", callee)) => {
                 allocates = matches!(callee, "malloc" | "calloc" | "posix_memalign");
             }
-            Some(("calls", calls)) => {
+            Some(("calls", _)) => {
                 if is_ours && allocates {
-                    allocations += number(calls, 0)?;
+                    allocations += last_cost;
                 }
+                last_cost = 0.0;
                 // Skip the call's cost line: the callee is counted in its own lines.
                 lines.next();
             }
             None if is_ours && line.starts_with(|c| matches!(c, '0'..='9' | '+' | '-' | '*')) => {
-                instructions += number(line, 1)?;
+                last_cost = number(line, 1)?;
+                instructions += last_cost;
                 atomics += number(line, 2)?;
             }
             _ => {}
@@ -151,11 +158,11 @@ mod tests {
         for _ in 0..100 {
             let [own, atomic, calls, other] = rng.random::<[u16; 4]>().map(f64::from);
             text += &format!(
-                "ob=/a b/ottla\nfn=f<A = B>\n0 {own} {atomic}\ncob=libc.so\ncfn=malloc\n\
-                 calls={calls} 7 \n* {other} 1\ncfn=g\ncalls=3 0 \n0 {other}\n+1 {own}\n\n\
-                 ob=libc.so\nfn=realloc\n7 {other} 1\ncfn=malloc\ncalls=1 0 \n-2 5\n"
+                "ob=/a b/ottla\nfn=f<A = B>\n0x10 {own} {atomic}\n+3 {calls}\ncob=libc.so\n\
+                 cfn=malloc\ncalls={other} 7 \n* {other} 1\ncfn=g\ncalls=3 0 \n0 {other}\n\
+                 +1 {own}\n\nob=libc.so\nfn=realloc\n7 {other} 1\ncfn=malloc\ncalls=1 0 \n-2 5\n"
             );
-            expected.instructions += own;
+            expected.instructions += own + calls / 2.0;
             expected.atomics += atomic / 2.0;
             expected.allocations += calls / 2.0;
             assert_eq!(parse(&text, 2.0).unwrap(), expected);
