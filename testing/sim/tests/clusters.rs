@@ -340,6 +340,13 @@ fn a_seed_of_a_share_group_repeats_exactly() {
     assert_eq!(run(), run());
 }
 
+/// In this seed, the clock of a partition's leader ends up more than an hour ahead of the clock of
+/// the dead-letter topic's leader, which refuses the dead letters until its clock is advanced.
+#[test]
+fn dead_letters_that_were_refused_for_their_timestamps_are_written_once_the_clock_is_corrected() {
+    queue::run(48, None).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
 /// In this seed, an unclean leader copies records of an older epoch to a tier that was trimmed.
 #[test]
 fn a_trimmed_tier_forgets_the_epochs_of_its_records() {

@@ -21,6 +21,7 @@ use ottla_controller::record::ConfigResource;
 use ottla_coordinator::SHARE_STATE_TOPIC;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::describe_share_group_offsets_request as describe;
+use ottla_replica::clock::Clock as _;
 use ottla_storage::disk::memory::Crash;
 use rand::Rng;
 
@@ -38,6 +39,8 @@ use worker::Worker;
 const FAULT_PHASE: Duration = Duration::from_secs(20);
 /// Without faults, the lag must reach 0 within this time.
 const DRAIN_MAX: Duration = Duration::from_secs(60);
+/// The default of `message.timestamp.after.max.ms`, which the dead-letter topic has.
+const TIMESTAMP_AFTER_MAX_MS: i64 = 3_600_000;
 const GROUP: &str = "workers";
 const DEAD_LETTER_TOPIC: &str = "dlq.workers";
 
@@ -320,6 +323,11 @@ impl Queue<'_> {
         self.is_drained = false;
         while !(self.is_drained && self.oracle.were_all_fetched_since(began)) {
             self.step()?;
+            // The clocks stay wrong until the group stalls, so that the run tests their skew too.
+            let is_stalled = self.world.clock.elapsed() > began + DRAIN_MAX / 2;
+            if is_stalled && self.oracle.settings.has_dead_letters {
+                self.limit_clock_skew();
+            }
             if self.world.clock.elapsed() > began + DRAIN_MAX {
                 let oracle = self.oracle.state();
                 let cluster = self.world.state();
@@ -333,6 +341,25 @@ impl Queue<'_> {
             self.step()?;
         }
         Ok(())
+    }
+
+    /// Advances each wall clock that is so far behind another that its broker refuses the other's
+    /// dead letters with `INVALID_TIMESTAMP`. Clock jumps outlast the other faults, and the records
+    /// rightly wait until an operator corrects the clock.
+    fn limit_clock_skew(&mut self) {
+        let true_ms = self.world.clock.wall_ms();
+        let machines = self.world.machines.iter();
+        let errors_ms = Vec::from_iter(machines.map(|it| it.clock.wall_ms() - true_ms));
+        let fastest_ms = errors_ms.iter().copied().max().unwrap_or(0);
+        let least_ms = fastest_ms - TIMESTAMP_AFTER_MAX_MS;
+        for (at, error_ms) in errors_ms.into_iter().enumerate() {
+            if error_ms < least_ms {
+                self.world.machines[at].clock.set_wall_error_ms(least_ms);
+                let by_ms = least_ms - error_ms;
+                let note = format!("the clock of broker {} is advanced by {by_ms} ms", at + 1);
+                self.world.note(note);
+            }
+        }
     }
 }
 
