@@ -44,7 +44,7 @@ use ottla_config::Config;
 use ottla_controller::command::{CreateTopics, NewTopic, TopicDefaults};
 use ottla_controller::image::PartitionImage;
 use ottla_controller::{Command, CommandReply, MetadataImage};
-use ottla_coordinator::SHARE_STATE_TOPIC;
+use ottla_coordinator::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use ottla_protocol::types::{BrokerId, Offset, TopicId};
 use ottla_storage::disk::MemoryDisk;
 use parking_lot::Mutex;
@@ -348,6 +348,11 @@ impl World {
                 continue;
             }
             self.note(format!("{} {now:?}", topic.name).replace("BrokerId", ""));
+            if &*topic.name == OFFSETS_TOPIC
+                && let Some(partition) = now.first()
+            {
+                self.groups.leader_epoch_began(partition.leader_epoch);
+            }
             // Every change must increase the partition epoch, because committed metadata is never
             // lost.
             for (old, new) in before.iter().flatten().zip(&now) {

@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use ottla_protocol::types::LeaderEpoch;
 
 use crate::model::Violation;
 
@@ -19,6 +20,8 @@ pub(crate) type Key = (String, i32);
 #[derive(Debug, Default)]
 pub(crate) struct GroupModel {
     offsets: BTreeMap<Key, Offsets>,
+    /// The offsets that had been acknowledged when each leader epoch of the offsets topic began.
+    before_epoch: BTreeMap<LeaderEpoch, BTreeMap<Key, i64>>,
     groups: BTreeMap<String, Generations>,
     members: BTreeMap<String, Owner>,
     /// For each partition of the KIP-848 group, the assignment with the highest epoch.
@@ -112,6 +115,25 @@ impl GroupModel {
 
     pub(crate) fn at_least(&self, key: &Key) -> i64 {
         self.offsets.get(key).map_or(-1, |known| known.acknowledged)
+    }
+
+    /// Records that the offsets topic is in leader epoch `epoch`. Only the first call for an epoch
+    /// counts.
+    pub(crate) fn leader_epoch_began(&mut self, epoch: LeaderEpoch) {
+        let offsets = self.offsets.iter();
+        let acknowledged = offsets.map(|(key, known)| (key.clone(), known.acknowledged));
+        self.before_epoch
+            .entry(epoch)
+            .or_insert_with(|| acknowledged.collect());
+    }
+
+    /// Returns the lowest offset that the coordinator of `epoch` may return if leases are disabled.
+    /// A deposed coordinator has the commits of its own and earlier epochs, but no later ones.
+    pub(crate) fn at_least_in_epoch(&self, key: &Key, epoch: LeaderEpoch) -> i64 {
+        match self.before_epoch.iter().find(|(next, _)| **next > epoch) {
+            Some((_, acknowledged)) => acknowledged.get(key).copied().unwrap_or(-1),
+            None => self.at_least(key),
+        }
     }
 
     pub(crate) fn acknowledged(&mut self, key: &Key, offset: i64) {
@@ -389,6 +411,19 @@ mod tests {
         );
         let asked_later = model.heartbeat_sent("a", 3, &set(&[]));
         assert!(model.given("a", 3, &set(&[1]), &asked_later).is_err());
+    }
+
+    #[test]
+    fn a_deposed_coordinator_may_lack_only_the_commits_of_later_epochs() {
+        let mut model = GroupModel::default();
+        let key = ("group".to_owned(), 0);
+        model.leader_epoch_began(LeaderEpoch(0));
+        model.acknowledged(&key, 3);
+        model.leader_epoch_began(LeaderEpoch(1));
+        model.acknowledged(&key, 9);
+        model.leader_epoch_began(LeaderEpoch(1));
+        assert_eq!(model.at_least_in_epoch(&key, LeaderEpoch(0)), 3);
+        assert_eq!(model.at_least_in_epoch(&key, LeaderEpoch(1)), 9);
     }
 
     #[test]

@@ -8,6 +8,7 @@
 use bytes::Bytes;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::{self as api, StrBytes};
+use ottla_protocol::types::LeaderEpoch;
 use rand::Rng;
 use rand::rngs::StdRng;
 
@@ -78,6 +79,9 @@ pub(crate) struct Member {
     retired: bool,
     /// The coordinator's broker ID from the latest FindCoordinator response.
     pub(crate) coordinator: Option<i32>,
+    /// The leader epoch in which the connected broker takes itself for the coordinator. It is set
+    /// only if leases are disabled, because a deposed coordinator then still returns offsets.
+    pub(crate) unleased_epoch: Option<LeaderEpoch>,
 }
 
 impl Member {
@@ -100,6 +104,7 @@ impl Member {
             next_correlation_id: 0,
             retired: false,
             coordinator: None,
+            unleased_epoch: None,
         }
     }
 
@@ -237,7 +242,10 @@ impl Member {
 
     fn fetch(&self, partition: i32, model: &GroupModel) -> Ask {
         let key = (self.group.clone(), partition);
-        let at_least = model.at_least(&key);
+        let at_least = match self.unleased_epoch {
+            Some(epoch) => model.at_least_in_epoch(&key, epoch),
+            None => model.at_least(&key),
+        };
         let asked = key.clone();
         let send: Send = Box::new(move |id| fetch_frame(id, &asked));
         (Asked::Fetch { key, at_least }, send)

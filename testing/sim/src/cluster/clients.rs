@@ -2,6 +2,7 @@
 //! assumes is its leader or coordinator.
 
 use ottla_config::ListenerName;
+use ottla_coordinator::OFFSETS_TOPIC;
 use ottla_replica::clock::Clock as _;
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -105,6 +106,13 @@ impl World {
             && self.rng.random_ratio(1, 40)
         {
             member.look_again();
+        }
+        if let Role::Member(member) = &mut client.role
+            && !self.has_leases
+        {
+            let replica = broker.replicas.partitions.get(OFFSETS_TOPIC, 0);
+            let led = replica.filter(|replica| replica.is_led_here());
+            member.unleased_epoch = led.map(|replica| replica.leadership().1);
         }
         match &mut client.role {
             Role::Producer(producer) => producer.act(link, &mut self.rng),
