@@ -3,9 +3,9 @@
 //!
 //! There is one file per concern. A decision is made against the image of all records proposed so
 //! far, and every node applies the records in log order, so records may carry absolute values. A
-//! rejected change produces no record. A request with many items is decided item by item, as in
-//! Kafka. This module deliberately does not know the configuration keys: the broker validates
-//! values before it submits a command.
+//! rejected change produces no record, except that a rejected ISR expansion may bump the partition
+//! epoch. A request with many items is decided item by item, as in Kafka. This module deliberately
+//! does not know the configuration keys: the broker validates values before it submits a command.
 
 mod brokers;
 mod configs;

@@ -9,11 +9,17 @@ use crate::command::{
 use crate::decide::leader_election::{self, ElectionRules, LeaderAndIsr, change};
 use crate::decide::{Decision, DiskProblems, Limits, reassignment};
 use crate::image::{MetadataImage, PartitionImage};
+use crate::record::{MetadataRecord, PartitionChangeRecord, PartitionEpoch};
 
 type ElectionResult = Result<LeaderAndIsr, ElectLeaderError>;
 
 /// Decides each ISR change independently. The leader's epochs must be current: a proposed ISR is
 /// accepted only if it was derived from the latest one.
+///
+/// The rejection of an ISR expansion must be final, because the leader then advances its high
+/// watermark without the proposed replica, while a copy of the request may still be on its way over
+/// an abandoned connection. Only `Ineligible` can cease to apply, when the broker is unfenced, so
+/// that rejection bumps the partition epoch.
 pub(super) fn alter(image: &MetadataImage, limits: &Limits, request: &AlterPartitions) -> Decision {
     let leader = request.broker_id;
     let registered = image.brokers.get(leader);
@@ -25,7 +31,12 @@ pub(super) fn alter(image: &MetadataImage, limits: &Limits, request: &AlterParti
         if !is_current || p.leader != leader || p.leader_epoch != wanted.leader_epoch {
             return Err(AlterPartitionError::NotLeader);
         }
-        let isr = check_isr(image, p, leader, wanted)?;
+        let checked = check_isr(image, p, leader, wanted);
+        let expands = wanted.isr.iter().any(|(id, _)| !p.isr.contains(id));
+        if expands && matches!(checked, Err(AlterPartitionError::Ineligible { .. })) {
+            records.push(bump_partition_epoch(wanted.topic_id, wanted.partition, p));
+        }
+        let isr = checked?;
         let topic = image.topics.by_id(wanted.topic_id);
         let name = topic.map_or("", |topic| &*topic.name);
         let rules = ElectionRules::of(image, limits, name);
@@ -50,6 +61,20 @@ pub(super) fn alter(image: &MetadataImage, limits: &Limits, request: &AlterParti
     });
     let reply = CommandReply::PartitionsAltered(decided.collect());
     Decision { records, reply }
+}
+
+/// Returns the record that changes only the partition epoch, which makes all earlier proposals
+/// stale.
+fn bump_partition_epoch(topic_id: TopicId, partition: i32, p: &PartitionImage) -> MetadataRecord {
+    MetadataRecord::PartitionChange(PartitionChangeRecord {
+        topic_id,
+        partition,
+        isr: p.isr.clone(),
+        elr: p.elr.clone(),
+        leader: p.leader,
+        leader_epoch: p.leader_epoch,
+        partition_epoch: PartitionEpoch(p.partition_epoch.0.saturating_add(1)),
+    })
 }
 
 fn check_isr(

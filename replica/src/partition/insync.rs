@@ -439,7 +439,8 @@ impl InSync {
         is_same && (self.assignment.elr.is_empty() || !self.has_min_isr())
     }
 
-    /// Drops the pending proposal, which the controller has rejected.
+    /// Drops the pending proposal, which the controller has rejected. The controller also rejects
+    /// every late copy of a rejected expansion.
     pub(super) fn refused(&mut self, partition_epoch: PartitionEpoch) {
         if self.assignment.partition_epoch == partition_epoch {
             self.proposed = None;

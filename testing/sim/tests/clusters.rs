@@ -167,10 +167,11 @@ fn a_rule_that_is_broken_on_purpose_shows() {
 /// since truncated. The second covers a deposed leader that rejects a sequence number that its
 /// successor has reached. In the third, a follower fetches and goes down while no running broker
 /// has the newest metadata. In the fourth, leases are disabled and a deposed coordinator returns an
-/// offset that its successor has overwritten.
+/// offset that its successor has overwritten. In the fifth, a copy of a rejected ISR expansion
+/// reaches the controller after the follower is unfenced.
 #[test]
 fn seeds_that_once_failed_keep_every_promise() {
-    for seed in [2_926, 1_798_287_145_098, 91_229_451, 80] {
+    for seed in [2_926, 1_798_287_145_098, 91_229_451, 80, 119] {
         cluster::run(seed, None).unwrap_or_else(|failure| panic!("{failure}"));
     }
 }

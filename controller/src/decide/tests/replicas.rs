@@ -141,6 +141,37 @@ fn an_isr_changes_only_as_the_leader_of_now_says_and_with_members_that_have_not_
 }
 
 #[test]
+fn a_late_copy_of_a_rejected_isr_expansion_is_rejected_after_the_follower_is_unfenced() {
+    let (mut cluster, id) = shared();
+    fence(&mut cluster, 3);
+    let p = cluster.image.topics.partition(id, 0).unwrap();
+    let expansion = IsrChange {
+        topic_id: id,
+        partition: 0,
+        leader_epoch: p.leader_epoch,
+        partition_epoch: p.partition_epoch,
+        isr: Vec::from([1, 2, 3].map(|id| (BrokerId(id), epoch(&cluster, id)))),
+    };
+    let command = Command::AlterPartitions(AlterPartitions {
+        broker_id: BrokerId(1),
+        broker_epoch: epoch(&cluster, 1),
+        partitions: vec![expansion],
+    });
+    let rejected = |error: AlterPartitionError| CommandReply::PartitionsAltered(vec![Err(error)]);
+    let broker = BrokerId(3);
+    let (_, reply) = cluster.run(&command);
+    assert_eq!(reply, rejected(AlterPartitionError::Ineligible { broker }));
+    unfence(&mut cluster, 3);
+    let (records, reply) = cluster.run(&command);
+    assert_eq!(reply, rejected(AlterPartitionError::Outdated));
+    assert_eq!(records, []);
+    assert_eq!(state(&cluster, id), (1, vec![1, 2], 0));
+    // A new proposal is accepted.
+    assert_eq!(in_sync(&mut cluster, id, &[1, 2, 3]), Ok(()));
+    assert_eq!(state(&cluster, id), (1, vec![1, 2, 3], 0));
+}
+
+#[test]
 fn leadership_returns_to_the_preferred_replica_when_it_is_in_sync() {
     let (mut cluster, id) = shared();
     let elect = |cluster: &mut Cluster| {
