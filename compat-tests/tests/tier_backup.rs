@@ -347,15 +347,36 @@ fn the_tier_of_a_compacted_log_hides_no_record_from_its_earlier_backups() -> Res
         Ok(())
     })?;
     source.configure(&[("cleanup.policy", "delete")])?;
+    source.produce(200..250)?;
+    source.backed_up()?;
     source.configure(TIERED)?;
-    source.produce_cold(200..250)?;
+    releases(source.broker.settings(), "t-0", 250)?;
     source.backed_up()?;
 
+    // The tier has begun a new generation, but backups stay in the old one until the log grows.
+    // They may therefore also have the records that compaction has removed.
+    source.run("backup restore --rename t=quiet")?;
+    let read = |topic| client::read_to_end(source.broker.bootstrap(), topic, 0, &[]);
+    let (restored, log) = (read("quiet")?, read("t")?);
+    ensure!(
+        restored.ends_with(&log) && log.len() == 150,
+        "the restored {} records must end with the log's {}, which must be 150",
+        restored.len(),
+        log.len()
+    );
+
+    source.produce_cold(250..300)?;
+    source.backed_up()?;
     source.run(&format!("backup restore --rename t=then --at {before}"))?;
     reads(&source.broker, "then", 0..100)?;
     source.run("backup restore --rename t=now")?;
-    let read = |topic| client::read_to_end(source.broker.bootstrap(), topic, 0, &[]);
-    ensure!(read("now")? == read("t")? && read("t")?.len() == 150);
+    let (restored, log) = (read("now")?, read("t")?);
+    ensure!(
+        restored == log && log.len() == 200,
+        "the restored {} records must equal the log's {}, which must be 200",
+        restored.len(),
+        log.len()
+    );
     Ok(())
 }
 
