@@ -214,6 +214,9 @@ pub struct Log {
     /// state.
     checkpointed: Offset,
     epochs: EpochHistory,
+    /// The epochs of the records that were deleted since the log was opened. The file keeps them,
+    /// because a crash brings those records back if the log start offset was not checkpointed.
+    deleted_epochs: EpochHistory,
     /// Incremented by each change to the epochs. `epochs_written` is the version in the file.
     epochs_version: u64,
     epochs_written: u64,
@@ -300,6 +303,7 @@ impl Log {
             journal: None,
             checkpointed: start,
             epochs: EpochHistory::default(),
+            deleted_epochs: EpochHistory::default(),
             epochs_version: 0,
             epochs_written: 0,
             epoch_unused: false,

@@ -290,6 +290,7 @@ impl Log {
         if self.poisoned || !self.directory.exists || !wanted {
             return work;
         }
+        let epochs = epochs_changed.then(|| self.epochs.preceded_by(&self.deleted_epochs));
         let mut checkpoint = CheckpointWork {
             writer: Arc::clone(&self.writer),
             timeline: Arc::clone(self.timeline()),
@@ -298,7 +299,7 @@ impl Log {
             idle_producers: self.idle_producers.unwritten(),
             snapshots: self.pending_snapshots.clone(),
             obsolete_snapshots: Vec::new(),
-            epochs: epochs_changed.then(|| format_leader_epochs(self.epochs.entries())),
+            epochs: epochs.map(|epochs| format_leader_epochs(epochs.entries())),
             epochs_version: self.epochs_version,
             outcome: Mutex::new(None),
         };

@@ -98,6 +98,7 @@ impl Log {
         self.timeline()
             .note_compaction(past.compaction(), past.purged_below())?;
         self.epochs = original.epochs.clone();
+        self.deleted_epochs = original.deleted_epochs.clone();
         self.epochs_version += 1;
         self.producers = original.producers.clone();
         if !(self.idle_producers.is_empty() && original.idle_producers.is_empty()) {

@@ -110,6 +110,20 @@ impl EpochHistory {
         changed
     }
 
+    /// Returns this history, preceded by the epochs of `earlier` records. Those are left out if
+    /// they are newer, as they can be after an unclean election.
+    pub(super) fn preceded_by(&self, earlier: &EpochHistory) -> EpochHistory {
+        let first = self.entries.first();
+        if first.is_some_and(|first| earlier.latest() > Some(first.epoch)) {
+            return self.clone();
+        }
+        let mut whole = earlier.clone();
+        for entry in &self.entries {
+            whole.assign(entry.epoch, entry.start_offset);
+        }
+        whole
+    }
+
     pub fn clear(&mut self) {
         self.entries.clear();
     }
@@ -177,6 +191,16 @@ mod tests {
         assert!(trimmed.truncate_from_start(Offset(25)));
         assert_eq!(trimmed, history(&[(4, 25), (5, 30)]));
         assert!(!trimmed.truncate_from_start(Offset(25)));
+    }
+
+    #[test]
+    fn earlier_epochs_precede_a_history_unless_they_are_newer() {
+        let earlier = history(&[(2, 10), (4, 20)]);
+        let whole = |entries: &[(i32, i64)]| history(entries).preceded_by(&earlier);
+        assert_eq!(whole(&[]), earlier);
+        assert_eq!(whole(&[(4, 25)]), earlier);
+        assert_eq!(whole(&[(5, 25)]), history(&[(2, 10), (4, 20), (5, 25)]));
+        assert_eq!(whole(&[(3, 25)]), history(&[(3, 25)]));
     }
 
     #[test]

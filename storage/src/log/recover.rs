@@ -539,8 +539,9 @@ impl Log {
             true => open.log_start_offset,
             false => self.local_log_start_offset,
         };
-        let changed = self.epochs.truncate_from_end(self.log_end_offset)
-            | self.epochs.truncate_from_start(start);
+        // The file may keep the epochs of deleted records, so this is no reason to write it.
+        self.epochs.truncate_from_start(start);
+        let changed = self.epochs.truncate_from_end(self.log_end_offset);
         self.epochs_version += u64::from(changed);
         if !open.clean {
             // Directory entries may be visible without being durable.

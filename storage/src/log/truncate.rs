@@ -109,6 +109,8 @@ impl Log {
         if offset > self.log_start_offset() {
             self.local_log_start_offset = self.local_log_start_offset.max(offset);
             self.set_tier_start(offset);
+            self.deleted_epochs = self.epochs.preceded_by(&self.deleted_epochs);
+            self.deleted_epochs.truncate_from_end(offset);
             self.epochs_version += u64::from(self.epochs.truncate_from_start(offset));
         }
         Ok(())
@@ -204,6 +206,7 @@ impl Log {
         self.set_tier_start(self.log_start_offset());
         self.compacted_to = self.compacted_to.min(end);
         self.epochs_version += u64::from(self.epochs.truncate_from_end(end));
+        self.deleted_epochs.truncate_from_end(end);
         self.tail.clear();
         self.recovery_point = self.recovery_point.min(end);
         self.durable = self.durable.min(self.files_end());
@@ -316,6 +319,7 @@ impl Log {
         }
         self.size_bytes = 0;
         self.epochs.clear();
+        self.deleted_epochs.clear();
         self.epochs_version += 1;
         self.producers.clear();
         // The producers' unwritten first batches may be in the part of the log that is skipped, so

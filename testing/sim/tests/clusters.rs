@@ -360,6 +360,12 @@ fn a_new_leader_does_not_take_the_tiers_youngest_record_for_that_of_the_log() {
     tier::run(67, None).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
+/// In this seed, a follower crashes before it has checkpointed a deletion, and then leads.
+#[test]
+fn a_log_start_that_moves_back_finds_the_epochs_of_its_records() {
+    tier::run(1_798_583_166_050, None).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
 #[test]
 fn tiered_topics_keep_every_record_and_leak_no_object_under_faults() {
     let (met, seeds) = (Mutex::new(Counts::new()), quick_or_long(8, 100));

@@ -188,6 +188,21 @@ fn the_log_start_rises_through_the_tier_into_the_local_segments() {
 }
 
 #[test]
+fn records_that_a_crash_brings_back_have_their_leader_epochs() {
+    for start in [15, 30, 35, 50] {
+        let mut replica = Replica::released();
+        let epochs = replica.log.leader_epochs().clone();
+        for offset in [Offset(5), Offset(start)] {
+            replica.log.advance_log_start_offset(offset).unwrap();
+            replica.log.sync_everything().unwrap();
+        }
+        replica.crash(Crash::Process);
+        assert_eq!(replica.log.log_start_offset(), Offset::ZERO, "{start}");
+        assert_eq!(replica.log.leader_epochs(), &epochs, "{start}");
+    }
+}
+
+#[test]
 fn segments_exceed_a_limit_by_size_or_age_but_never_past_the_upper_offset() {
     let mut replica = Replica::filled(50);
     let segment_bytes = replica.log.size_bytes() / 5;
