@@ -128,9 +128,11 @@ fn race_for(compacted: bool, time: Duration) -> Result<(), String> {
             .collect();
         let replica = scope.spawn(move || Reader::new(READERS).replicate(shared));
         let worker = scope.spawn(move || work_beside(shared, compacted));
-        scope.spawn(move || release_caches(shared));
+        let releaser = scope.spawn(move || release_caches(shared));
         write(shared, until);
         shared.stop.store(true, Ordering::Relaxed);
+        // ThreadSanitizer sees an explicit join, but not the wait at the end of the scope.
+        releaser.join().unwrap();
         let rounds = worker.join().unwrap();
         let mut all = replica.join().unwrap();
         for reader in readers {

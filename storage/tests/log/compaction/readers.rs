@@ -33,11 +33,12 @@ fn readers_beside_rounds_never_see_torn_reordered_or_returning_records() {
     let log = Log::create(Arc::new(disk), DIR, TopicId::ZERO, config).unwrap();
     let (log, stop) = (Shared(Mutex::new(Some(log))), AtomicBool::new(false));
     std::thread::scope(|scope| {
+        let mut threads = Vec::new();
         for reader in 0..2u64 {
             let (log, stop) = (&log, &stop);
-            scope.spawn(move || read_until(log, stop, reader));
+            threads.push(scope.spawn(move || read_until(log, stop, reader)));
         }
-        scope.spawn(|| write_until(&log, &stop));
+        threads.push(scope.spawn(|| write_until(&log, &stop)));
         for _ in 0..ottla_testkit::tier::quick_or_long(20, 60) {
             let flush = log.with_log(|log| log.begin_checkpoint()).unwrap();
             let result = flush.run();
@@ -69,6 +70,10 @@ fn readers_beside_rounds_never_see_torn_reordered_or_returning_records() {
             .unwrap();
         }
         stop.store(true, Ordering::Relaxed);
+        // ThreadSanitizer sees an explicit join, but not the wait at the end of the scope.
+        for thread in threads {
+            thread.join().unwrap();
+        }
     });
     let log = log.0.lock().take().unwrap();
     let bytes = read_all(&log);
