@@ -557,10 +557,12 @@ fn dev(folder: TempDir, port: u16, flags: &str) -> (Shell, Vec<Pid>) {
 #[test]
 fn a_compaction_by_command_reaches_every_replica_or_names_the_broker_that_it_missed() {
     let (shell, pids) = three_brokers();
+    // With this dirty ratio, only the one request leads to compaction.
     shell.run(
-        "create t -p 1 -r 3 -c cleanup.policy=compact
-        put t a=secret a=; await '[ $(grep -rl --include=*.log secret data* | wc -l) = 3 ]'
-        await 'ottla topic compact t && ! grep -r --include=*.log secret data*'",
+        "create t -p 1 -r 3 -c cleanup.policy=compact -c min.cleanable.dirty.ratio=1
+        put t a=secret; await '[ $(grep -rl --include=*.log secret data* | wc -l) = 3 ]'
+        put t a=; ottla topic compact t
+        await '! grep -r --include=*.log secret data*'",
     );
     kill_process(pids[2], Signal::STOP).unwrap();
     shell.run("await '! ottla cluster health --timeout 2s'");

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_metrics::CleanerSample;
+use ottla_protocol::types::Offset;
 use ottla_storage::log::OldFiles;
 use ottla_storage::log::compact::{
     Cleanable, CompactionError, CompactionLimits, CompactionStats, compact,
@@ -39,6 +40,9 @@ mod pace;
 pub(crate) use pace::Throttle;
 pub use pace::YieldPolicy;
 
+/// The shortest time between two checks of a request that is not complete.
+const REQUEST_CHECK_MIN: Duration = Duration::from_millis(20);
+
 /// The reason why an administrator's compaction request was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CompactRefused {
@@ -54,7 +58,7 @@ pub enum CompactRefused {
 pub struct Cleaner {
     partitions: Arc<PartitionMap>,
     live_config: Arc<LiveConfig>,
-    requested: Mutex<BTreeSet<Key>>,
+    requested: Mutex<BTreeMap<Key, Request>>,
     /// The partitions that are being compacted.
     in_progress: Mutex<BTreeSet<Key>>,
     /// The logs that cannot be compacted, with the error.
@@ -64,6 +68,17 @@ pub struct Cleaner {
     dirty_percents: Mutex<BTreeMap<usize, u64>>,
     /// The notifiers that wake the cleaner tasks, one for each log directory.
     notifiers: Vec<Arc<Notifier>>,
+}
+
+/// An administrator's request to compact a log. It stays until the log is compacted up to `end`,
+/// because a follower learns only with its next fetch that the latest records are committed.
+#[derive(Clone, Copy, Default)]
+struct Request {
+    /// When the first round ran.
+    started: Option<Instant>,
+    /// The log end offset. It is taken when the replica is in the ISR, and so has every
+    /// acknowledged record.
+    end: Option<Offset>,
 }
 
 /// A log that is due for compaction.
@@ -90,12 +105,12 @@ impl Cleaner {
         }
     }
 
-    /// Requests compaction of all currently committed records of a topic as soon as possible,
-    /// regardless of the dirty ratio. Returns the number of its partitions on this broker.
+    /// Requests compaction of all current records of a topic as soon as possible, regardless of
+    /// the dirty ratio. Returns the number of its partitions on this broker.
     pub fn compact_topic(&self, topic: &str) -> Result<usize, CompactRefused> {
         let partitions = self.compactable(topic)?;
         let mut requested = self.requested.lock();
-        requested.extend(partitions.iter().map(|partition| partition.key()));
+        requested.extend(partitions.iter().map(|it| (it.key(), Request::default())));
         drop(requested);
         self.notifiers.iter().for_each(|notifier| notifier.notify());
         Ok(partitions.len())
@@ -210,8 +225,13 @@ pub struct CleanerTask {
 impl Task for CleanerTask {
     fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
         let config = self.live_config.get();
+        let mut pause = Duration::from_millis(config.log_cleaner.backoff_ms);
         if config.log_cleaner.enable && config.log_cleaner.threads > 0 {
-            self.compact_requested(executor);
+            if let Some(started) = self.compact_requested(executor) {
+                // Most requests wait for one fetch. One that waits longer is checked less often.
+                let waited = executor.now().saturating_duration_since(started);
+                pause = pause.min(REQUEST_CHECK_MIN.max(waited / 2));
+            }
             for candidate in self.candidates() {
                 if executor.is_stopping() {
                     break;
@@ -227,7 +247,7 @@ impl Task for CleanerTask {
         for partition in thinned {
             partition.shrink_history(&|| !executor.is_stopping());
         }
-        Some(executor.now() + Duration::from_millis(config.log_cleaner.backoff_ms))
+        Some(executor.now() + pause)
     }
 
     fn notifier(&self) -> Option<Arc<Notifier>> {
@@ -236,29 +256,64 @@ impl Task for CleanerTask {
 }
 
 impl CleanerTask {
-    fn compact_requested(&self, executor: &dyn Executor) {
-        for partition in self.take_requested() {
-            self.cleaner.uncleanable.lock().remove(&partition.key());
-            if let Err(error) = self.seal(&partition) {
-                tracing::warn!(
-                    ?partition, %error,
-                    "could not roll the active segment of a log before compacting it"
-                );
+    /// Works on the requests. Returns the start time of the latest one that is not complete.
+    fn compact_requested(&self, executor: &dyn Executor) -> Option<Instant> {
+        let mut latest = None;
+        for (partition, mut request) in self.take_requested() {
+            if !self.serve(&partition, &mut request, executor) {
+                latest = latest.max(request.started);
+                // A newer request for the same log takes the place of this one.
+                let mut requested = self.cleaner.requested.lock();
+                requested.entry(partition.key()).or_insert(request);
             }
-            self.compact_fully(&partition, executor);
         }
+        latest
+    }
+
+    /// Compacts what can be compacted when the request is new, and the rest once all of it can.
+    /// Returns whether the request is complete.
+    fn serve(
+        &self,
+        partition: &Arc<Partition>,
+        request: &mut Request,
+        executor: &dyn Executor,
+    ) -> bool {
+        let is_new = request.started.is_none();
+        if is_new {
+            request.started = Some(executor.now());
+            self.cleaner.uncleanable.lock().remove(&partition.key());
+        }
+        let had_end = request.end.is_some();
+        request.end = request.end.or_else(|| partition.in_sync_end_offset());
+        if (is_new || had_end != request.end.is_some())
+            && let Err(error) = self.seal(partition)
+        {
+            tracing::warn!(
+                ?partition, %error,
+                "could not roll the active segment of a log before compacting it"
+            );
+        }
+        let cleanable = self.cleanable_range(partition, self.clock.wall_ms());
+        let reaches_end = cleanable
+            .zip(request.end)
+            .is_some_and(|(cleanable, end)| cleanable.first_uncleanable >= end);
+        if is_new || reaches_end {
+            self.compact_fully(partition, executor);
+        }
+        reaches_end
     }
 
     /// Takes the compaction requests for partitions in `scope`, and drops those for partitions that
-    /// are no longer hosted.
-    fn take_requested(&self) -> Vec<Arc<Partition>> {
+    /// are no longer hosted or compacted.
+    fn take_requested(&self) -> Vec<(Arc<Partition>, Request)> {
         let mut taken = Vec::new();
-        self.cleaner.requested.lock().retain(|id| {
+        self.cleaner.requested.lock().retain(|id, request| {
             let partition = self.logs.all_partitions.get_by_id(*id);
+            let partition = partition.filter(|one| one.config().cleanup_policy.compact);
             let stays = partition
                 .as_ref()
                 .is_some_and(|one| !self.logs.includes(one));
-            taken.extend(partition.filter(|_| !stays));
+            taken.extend(partition.filter(|_| !stays).map(|one| (one, *request)));
             stays
         });
         taken

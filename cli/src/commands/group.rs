@@ -87,7 +87,9 @@ pub(super) fn announce_if_new(cluster: &mut Cluster, group: &str) -> bool {
         return false;
     }
     let all = cluster.list_groups(&[], &[]).unwrap_or_default();
-    let meant = closest(group, all.iter().map(|one| one.group.as_str()));
+    // Another client may have created the group in the meantime.
+    let others = all.iter().map(|one| one.group.as_str());
+    let meant = closest(group, others).filter(|name| *name != group);
     let meant = meant.map_or_else(String::new, |name| format!("; did you mean \"{name}\"?"));
     notice!("group \"{group}\" is new{meant}");
     true

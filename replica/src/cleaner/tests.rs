@@ -1,14 +1,17 @@
 //! Tests of the log cleaner: log selection, requested compaction, and uncleanable logs.
 
+use ottla_controller::record::PartitionEpoch;
 use ottla_protocol::batch::BatchBuilder;
-use ottla_protocol::types::{Offset, TopicPartition};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, TopicPartition};
 use ottla_storage::checkpoint::{CLEANER_OFFSETS, read_offsets};
 use ottla_storage::log::compact::LogAccess;
 
 use super::*;
 use crate::clock::Times;
+use crate::partition::Assignment;
 use crate::scope::Scope;
 use crate::testing::{TestExecutor, TestReplicas, run_at, run_with};
+use crate::trust::Trust;
 
 fn compacted(name: &str) -> TestReplicas {
     let test = TestReplicas::with_config(&[("log.segment.delete.delay.ms", "0")]);
@@ -158,6 +161,65 @@ fn who_asks_gets_everything_compacted_that_is_committed_however_clean_the_log_is
     test.write_checkpoints();
     let saved = read_offsets(&*test.disk, CLEANER_OFFSETS).unwrap().unwrap();
     assert_eq!(saved[&TopicPartition::new("t", 0)], Offset(30));
+}
+
+/// Gives partition 0 of "t" this ISR, led by its first member. This broker has the id 1.
+fn set_isr(test: &TestReplicas, epoch: i32, isr: &[i32]) {
+    let isr = Vec::from_iter(isr.iter().copied().map(BrokerId));
+    let mut replicas = BTreeSet::from_iter(isr.iter().copied());
+    replicas.insert(BrokerId(1));
+    let assignment = Assignment {
+        me: BrokerId(1),
+        leader: isr[0],
+        leader_epoch: LeaderEpoch(epoch),
+        partition_epoch: PartitionEpoch(epoch),
+        replicas: Vec::from_iter(replicas),
+        uncounted: 0,
+        isr,
+        elr: Vec::new(),
+        trust: Trust::Proven,
+        tier: None,
+        deleted_records: None,
+    };
+    test.partition("t", 0).assign(assignment, test.now);
+}
+
+#[test]
+fn a_request_waits_for_records_that_are_not_yet_known_as_committed() {
+    let test = compacted("t");
+    test.configure("t", "min.cleanable.dirty.ratio", "1");
+    set_isr(&test, 1, &[1, 2]);
+    fill(&test, "t", 30, 1);
+    test.replicas.cleaner.compact_topic("t").unwrap();
+    let pause_at = |now: Instant| {
+        let next = run_at(&mut test.replicas.cleaner_task(Scope::All), now);
+        next.unwrap() - now
+    };
+    assert_eq!(pause_at(test.now), REQUEST_CHECK_MIN);
+    assert_eq!(test.values("t", 0).len(), 30);
+    let backoff = Duration::from_secs(15);
+    assert_eq!(pause_at(test.now + backoff * 10), backoff);
+    set_isr(&test, 2, &[1]);
+    assert_eq!(pause_at(test.now), backoff);
+    assert_eq!(test.values("t", 0).len(), 1);
+    fill(&test, "t", 3, 1);
+    run(&test);
+    assert_eq!(test.values("t", 0).len(), 4, "the request is complete");
+}
+
+#[test]
+fn a_request_covers_the_records_that_a_replica_lacked_when_it_was_out_of_sync() {
+    let test = compacted("t");
+    test.configure("t", "min.cleanable.dirty.ratio", "1");
+    fill(&test, "t", 30, 1);
+    set_isr(&test, 1, &[2]);
+    test.replicas.cleaner.compact_topic("t").unwrap();
+    run(&test);
+    assert_eq!(test.values("t", 0), [29u32.to_be_bytes()]);
+    set_isr(&test, 2, &[1]);
+    fill(&test, "t", 1, 1);
+    run(&test);
+    assert_eq!(test.values("t", 0), [0u32.to_be_bytes()]);
 }
 
 #[test]

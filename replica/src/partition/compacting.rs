@@ -84,6 +84,16 @@ impl Partition {
         self.tombstone_guard.store(Some(Arc::new(guard)));
     }
 
+    /// Returns the log end offset, if this replica is in the ISR.
+    pub fn in_sync_end_offset(&self) -> Option<Offset> {
+        self.with(|inner, _| {
+            let assignment = inner.state.insync.assignment();
+            let log = inner.log().ok()?;
+            let is_in_sync = assignment.isr.contains(&assignment.me);
+            is_in_sync.then(|| log.log_end_offset())
+        })
+    }
+
     /// Rolls the active segment, so that all committed records can be compacted.
     pub fn seal_active_segment(&self, now_ms: i64) -> Result<(), PartitionError> {
         self.with(|inner, _| Ok(inner.log_mut()?.seal_active_segment(now_ms)?))
