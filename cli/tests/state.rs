@@ -562,9 +562,18 @@ fn a_compaction_by_command_reaches_every_replica_or_names_the_broker_that_it_mis
         "create t -p 1 -r 3 -c cleanup.policy=compact -c min.cleanable.dirty.ratio=1
         put t a=secret; await '[ $(grep -rl --include=*.log secret data* | wc -l) = 3 ]'
         put t a=; ottla topic compact t
-        await '! grep -r --include=*.log secret data*'",
+        await '! grep -r --include=*.log secret data*'
+        put t b=secret b=; ottla topic compact t --wait | grep COMPACTED
+        [ -z \"$(grep -rl --include=*.log secret data*)\" ]",
     );
-    kill_process(pids[2], Signal::STOP).unwrap();
+    // The lag keeps the new records from being compacted, and so keeps the command waiting.
+    shell.run(&format!(
+        "ottla topic config t --set min.compaction.lag.ms=1h; put t c=1
+        ottla topic compact t --wait --timeout 10s 2>said & waiting=$!
+        await 'grep \"is not finished\" said'; kill -STOP {}
+        wait $waiting || code=$?; [ $code = 6 ]; grep 'may be incomplete' said",
+        pids[2].as_raw_nonzero()
+    ));
     shell.run("await '! ottla cluster health --timeout 2s'");
     shell.tells(7, "ottla topic compact t", "on broker 3 are not compacted");
     kill_process(pids[2], Signal::CONT).unwrap();

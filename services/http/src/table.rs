@@ -342,7 +342,8 @@ pub(crate) const ROUTES: &[Route] = &[
     route("POST", "/admin/topics/{topic}/compact", || post(topics::compact))
         .help(
             "Schedules compaction of this broker's replicas of a topic, regardless of \
-             `min.cleanable.dirty.ratio`.",
+             `min.cleanable.dirty.ratio`. A dry run returns `compacted_to`: for each partition, \
+             the offset up to which the replica is compacted.",
         )
         .access(Access::AnyName)
         .answers(&[

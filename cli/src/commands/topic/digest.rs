@@ -88,7 +88,8 @@ pub(crate) fn run(args: &DigestArgs, client: &ClientArgs) -> Outcome {
     let what = format!("replicas differ: {}", different.join(", "));
     Err(Fault::new("E1216", Exit::Unhealthy, what).hint(
         "each broker compacts independently: the replicas of a compacted topic are identical only \
-         after all of them have been compacted",
+         after all of them have been compacted, and their tombstones and transaction markers have \
+         expired",
     ))
 }
 

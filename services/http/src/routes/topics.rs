@@ -352,11 +352,22 @@ pub(crate) async fn compact(
     node.must_be_ready()?;
     node.must_be_allowed(Operation::AlterConfigs, ResourceType::Topic, &topic)?;
     let replicas = &node.broker()?.replicas;
-    let partitions = match dry_run.0 {
-        true => replicas.cleaner.compactable(&topic).map(|all| all.len()),
-        false => replicas.cleaner.compact_topic(&topic),
+    let cleaner = &replicas.cleaner;
+    let body = match dry_run.0 {
+        true => cleaner.compactable(&topic).map(|all| {
+            let offsets = all.iter().filter_map(|partition| {
+                let marks = partition.checkpoint_marks()?;
+                let offset = marks.compacted_to.max(marks.log_start_offset);
+                Some((partition.index, offset.0))
+            });
+            let offsets = BTreeMap::from_iter(offsets);
+            json!({ "partitions": all.len(), "status": "possible", "compacted_to": offsets })
+        }),
+        false => cleaner
+            .compact_topic(&topic)
+            .map(|partitions| json!({ "partitions": partitions, "status": "accepted" })),
     };
-    let partitions = partitions.map_err(|refused| {
+    let mut body = body.map_err(|refused| {
         let (status, id, hint) = match refused {
             CompactRefused::UnknownTopic => (
                 StatusCode::NOT_FOUND,
@@ -379,7 +390,6 @@ pub(crate) async fn compact(
             hint,
         )
     })?;
-    let status = if dry_run.0 { "possible" } else { "accepted" };
-    let body = json!({ "topic": topic, "partitions": partitions, "status": status });
+    body["topic"] = json!(topic);
     Ok(dry_run.answer_with(StatusCode::ACCEPTED, body))
 }
