@@ -92,17 +92,17 @@ fn a_full_disk_of_another_broker_is_named_and_that_broker_is_not_counted_on() ->
     )?;
     eventually(|| says(one, "cluster can-stop 3", 0, &[]))?;
 
-    // At this rate, a move to that broker copies one batch and then waits for minutes.
-    says(
-        one,
-        "topic create moved -p 1 -r 1 -c min.insync.replicas=2",
-        0,
-        &[],
-    )?;
+    // At this rate, a move to that broker copies one batch and then waits for minutes. The test
+    // uses Kafka's throttle, because it is in force before the move begins. A fetch that arrives
+    // while the leader applies the move is not yet subject to `cluster moves --rate`.
+    let settings = "-c min.insync.replicas=2 -c leader.replication.throttled.replicas=*";
+    let create = format!("topic create moved -p 1 -r 1 {settings}");
+    says(one, &create, 0, &[])?;
     says(one, "topic move moved -p 0 --to 1 --wait", 0, &[])?;
     let produce = format!("produce moved {}", "x".repeat(120_000));
     (0..2).try_for_each(|_| says(one, &produce, 0, &[]))?;
-    says(one, "cluster moves --rate 1KiB", 0, &[])?;
+    let throttle = "cluster config --broker 1 --set leader.replication.throttled.rate=1024";
+    says(one, throttle, 0, &[])?;
     says(one, "topic move moved -p 0 --to 3", 0, &[])?;
     // The topic still has one replica, so it also takes records with one.
     says(one, "topic list -o csv", 0, &["moved,1,1,"])?;
