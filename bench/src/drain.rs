@@ -175,7 +175,7 @@ fn discard(stream: &mut Stream, mut count: u64) -> Result<()> {
         let wanted = usize::try_from(count)?.min(unused.len());
         let received = match stream {
             Stream::Plain(socket) => recv(&*socket, &mut unused[..wanted], RecvFlags::TRUNC)?.1,
-            Stream::Tls(..) => stream.read(&mut unused[..wanted])?,
+            Stream::Tls(..) | Stream::Simulated(_) => stream.read(&mut unused[..wanted])?,
         };
         ensure!(
             received > 0,

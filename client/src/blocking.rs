@@ -89,9 +89,14 @@ impl Client {
         timeout: Duration,
         access: &Access,
     ) -> Result<Client, CallError> {
-        let socket = connect_socket(address, timeout).map_err(CallError::Unreachable)?;
-        let (host, _) = ottla_net::split(address)?;
-        let stream = Stream::new(socket, host, access.tls.as_ref())?;
+        let stream = match ottla_platform::connect_simulated(address, timeout) {
+            Some(socket) => Stream::Simulated(socket.map_err(CallError::Unreachable)?),
+            None => {
+                let socket = connect_socket(address, timeout).map_err(CallError::Unreachable)?;
+                let (host, _) = ottla_net::split(address)?;
+                Stream::new(socket, host, access.tls.as_ref())?
+            }
+        };
         let mut client = Client::on(stream, client_id);
         if let Some(login) = &access.login {
             client.log_in(login)?;
@@ -113,25 +118,27 @@ impl Client {
     }
 
     fn log_in(&mut self, login: &Login) -> Result<(), CallError> {
-        let began = Instant::now();
+        let began = ottla_platform::now();
         let lifetime = crate::login::log_in(self, login)?;
         self.session = lifetime.map(|lifetime| (began + lifetime * 4 / 5, login.clone()));
         Ok(())
     }
 
     fn keep_session(&mut self) -> Result<(), CallError> {
-        let due = self.session.take_if(|(due, _)| *due <= Instant::now());
+        let due = self
+            .session
+            .take_if(|(due, _)| *due <= ottla_platform::now());
         due.map_or(Ok(()), |(_, login)| self.log_in(&login))
     }
 
     /// Sets how long to wait for a response.
     pub fn set_response_timeout(&self, timeout: Duration) -> io::Result<()> {
-        self.stream.socket().set_read_timeout(Some(timeout))
+        self.stream.set_read_timeout(timeout)
     }
 
     /// Returns a handle with which another thread can interrupt a blocked call.
     pub fn hang_up(&self) -> io::Result<ShutdownHandle> {
-        self.stream.socket().try_clone().map(ShutdownHandle)
+        self.stream.socket()?.try_clone().map(ShutdownHandle)
     }
 
     /// Returns the protocol state. It has the broker's API versions after

@@ -201,7 +201,7 @@ impl Cluster {
         let ask = &ask;
         let mut answers = Vec::new();
         for node_ids in node_ids.chunks(THREADS_MAX) {
-            std::thread::scope(|scope| {
+            ottla_platform::scope(|scope| {
                 let threads = node_ids.iter().map(|id| {
                     let address = self.reachable_at(*id);
                     let thread =
@@ -209,8 +209,7 @@ impl Cluster {
                     (*id, thread)
                 });
                 for (id, thread) in threads.collect::<Vec<_>>() {
-                    let answer = thread.join();
-                    answers.push((id, answer.unwrap_or_else(|p| std::panic::resume_unwind(p))));
+                    answers.push((id, thread.join()));
                 }
             });
         }

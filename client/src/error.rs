@@ -8,6 +8,7 @@ mod reason;
 use std::fmt;
 
 use ottla_protocol::error::ErrorCode;
+use ottla_service::{Failure, FailureKind};
 
 pub use reason::Reason;
 
@@ -153,6 +154,24 @@ impl Error {
     /// Builds the error for an operation on a partition that has no leader.
     pub(crate) fn leader_not_available(doing: &str) -> Self {
         Self::broker(doing, ErrorCode::LEADER_NOT_AVAILABLE.0, None)
+    }
+}
+
+/// An error counts as permanent only if its service says so.
+impl From<Error> for Failure {
+    fn from(error: Error) -> Failure {
+        let kind = match error.reason {
+            Reason::StoreFailed | Reason::StoreAccessDenied | Reason::ArchiveMarkerMissing => {
+                FailureKind::Store
+            }
+            _ => FailureKind::Transient,
+        };
+        Failure {
+            kind,
+            id: error.reason.id(),
+            cause: error.summary(),
+            hint: error.hint,
+        }
     }
 }
 

@@ -11,7 +11,7 @@ mod verdict;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_protocol::batch::{BatchBuilder, Compression};
@@ -29,7 +29,6 @@ use crate::cluster::{Cluster, accepted, name_of, topic_name};
 use crate::error::{Error, ErrorKind, Outcome, Reason};
 use crate::record::Record;
 use crate::retry::Backoff;
-use crate::values::epoch_ms;
 use delivery::Delivery;
 use limit::BatchLimit;
 use verdict::BatchResult;
@@ -106,8 +105,8 @@ impl Producer {
             transaction: None,
             sequences: BTreeMap::new(),
             leaders: BTreeMap::new(),
-            leaders_since: Instant::now(),
-            last_send: Instant::now(),
+            leaders_since: ottla_platform::now(),
+            last_send: ottla_platform::now(),
             batch_limit: None,
         }
     }
@@ -203,7 +202,8 @@ impl Producer {
         listener: &mut dyn DeliveryListener,
     ) -> Outcome<Vec<DeliveryResult>> {
         let mut backoff = Backoff::within(self.config.delivery_timeout);
-        if std::mem::replace(&mut self.last_send, Instant::now()).elapsed() > CONNECTIONS_MAX_IDLE {
+        let last_send = std::mem::replace(&mut self.last_send, ottla_platform::now());
+        if ottla_platform::elapsed(last_send) > CONNECTIONS_MAX_IDLE {
             self.cluster.close_connections();
         }
         let mut leaders = backoff
@@ -298,9 +298,11 @@ impl Producer {
 
     /// Returns the leaders of a topic. A missing topic is auto-created if the cluster allows that.
     fn leaders_of(&mut self, topic: &str) -> Outcome<Arc<[i32]>> {
-        if self.config.expires_metadata && self.leaders_since.elapsed() > METADATA_MAX_AGE {
+        if self.config.expires_metadata
+            && ottla_platform::elapsed(self.leaders_since) > METADATA_MAX_AGE
+        {
             self.leaders.clear();
-            self.leaders_since = Instant::now();
+            self.leaders_since = ottla_platform::now();
         }
         if let Some(known) = self.leaders.get(topic) {
             return Ok(Arc::clone(known));
@@ -498,7 +500,7 @@ impl Cluster {
             return Err(Error::leader_not_available("producing"));
         };
         let mut batch = BatchBuilder::new();
-        let now_ms = epoch_ms(SystemTime::now());
+        let now_ms = ottla_platform::wall_ms();
         for (key, value) in records {
             batch.append(now_ms, Some(key), value.as_deref(), &[]);
         }

@@ -1,6 +1,5 @@
 //! Retries with exponential backoff and jitter, up to a deadline.
 
-use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
 use crate::error::{Error, Outcome};
@@ -21,7 +20,7 @@ impl Backoff {
     pub fn within(timeout: Duration) -> Self {
         Self {
             delay: FIRST_DELAY,
-            deadline: Instant::now().checked_add(timeout),
+            deadline: ottla_platform::now().checked_add(timeout),
         }
     }
 
@@ -38,7 +37,7 @@ impl Backoff {
         if self.is_expired() {
             return false;
         }
-        std::thread::sleep(self.next_delay());
+        ottla_platform::sleep(self.next_delay());
         true
     }
 
@@ -58,14 +57,14 @@ impl Backoff {
     }
 
     fn remaining(&self) -> Duration {
-        let until = |deadline: Instant| deadline.saturating_duration_since(Instant::now());
+        let until = |deadline: Instant| deadline.saturating_duration_since(ottla_platform::now());
         self.deadline.map_or(Duration::MAX, until)
     }
 
     /// Returns the next delay. Random jitter shortens it by up to half, so that clients that failed
     /// together do not retry together.
     pub(crate) fn next_delay(&mut self) -> Duration {
-        let percent = 50 + (RandomState::new().hash_one(()) % 51) as u32;
+        let percent = 50 + u32::from_le_bytes(ottla_platform::random_bytes()) % 51;
         let delay = self.delay * percent / 100;
         self.delay = (self.delay * 2).min(MAX_DELAY);
         delay.min(self.remaining())

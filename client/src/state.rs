@@ -88,11 +88,11 @@ impl Brokers for Remote<'_> {
     }
 
     fn now(&self) -> Instant {
-        Instant::now()
+        ottla_platform::now()
     }
 
     fn pause(&mut self, pause: Duration) {
-        std::thread::sleep(pause);
+        ottla_platform::sleep(pause);
     }
 
     fn progress(&mut self, done: u64, total: u64) -> bool {

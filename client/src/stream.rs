@@ -3,7 +3,9 @@
 use std::io::{self, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
+use std::time::Duration;
 
+use ottla_platform::SimulatedSocket;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection};
 
@@ -13,6 +15,7 @@ const READ_AHEAD_BYTES: usize = 128 << 10;
 pub enum Stream {
     Plain(TcpStream),
     Tls(Box<ClientConnection>, BufReader<TcpStream>),
+    Simulated(Box<dyn SimulatedSocket>),
 }
 
 impl Stream {
@@ -34,18 +37,29 @@ impl Stream {
         Ok(Stream::Tls(Box::new(tls), socket))
     }
 
-    pub(crate) fn socket(&self) -> &TcpStream {
+    pub(crate) fn socket(&self) -> io::Result<&TcpStream> {
         match self {
-            Stream::Plain(socket) => socket,
-            Stream::Tls(_, socket) => socket.get_ref(),
+            Stream::Plain(socket) => Ok(socket),
+            Stream::Tls(_, socket) => Ok(socket.get_ref()),
+            Stream::Simulated(_) => Err(io::ErrorKind::Unsupported.into()),
         }
+    }
+
+    pub(crate) fn set_read_timeout(&self, timeout: Duration) -> io::Result<()> {
+        if let Stream::Simulated(socket) = self {
+            socket.set_read_timeout(timeout);
+            return Ok(());
+        }
+        self.socket()?.set_read_timeout(Some(timeout))
     }
 }
 
 impl Read for Stream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let Stream::Tls(tls, socket) = self else {
-            return self.socket().read(buffer);
+        let (tls, socket) = match self {
+            Stream::Plain(socket) => return socket.read(buffer),
+            Stream::Simulated(socket) => return socket.read(buffer),
+            Stream::Tls(tls, socket) => (tls, socket),
         };
         while tls.wants_read() {
             // Accept EOF without close_notify: frames are length-prefixed, so a truncated frame is
@@ -64,6 +78,7 @@ impl Write for Stream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = match self {
             Stream::Plain(socket) => socket.write(bytes)?,
+            Stream::Simulated(socket) => socket.write(bytes)?,
             Stream::Tls(tls, _) => tls.writer().write(bytes)?,
         };
         self.flush().map(|()| written)

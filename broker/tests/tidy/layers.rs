@@ -17,10 +17,14 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("protocol", &[]),
     ("libs/security", &[]),
     ("libs/net", &[]),
+    ("libs/platform", &[]),
+    ("libs/service", &["ottla-platform", "ottla-protocol"]),
     (
         "client",
         &[
             "ottla-net",
+            "ottla-platform",
+            "ottla-service",
             "ottla-security",
             "ottla-protocol",
             "ottla-state",

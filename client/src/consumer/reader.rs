@@ -116,7 +116,7 @@ impl Reader {
             had_records: false,
             failing_since: None,
             backoff: Backoff::endless(),
-            last_failure: Instant::now(),
+            last_failure: ottla_platform::now(),
             failure: None,
         }
     }
@@ -178,7 +178,7 @@ impl Reader {
         }
         let brokers = self.unread_by_leader(left.topic);
         if brokers.is_empty() {
-            std::thread::sleep(left.wait);
+            ottla_platform::sleep(left.wait);
             return Ok(Vec::new());
         }
         // Divide the wait, so that a broker without records does not delay the others.
@@ -240,7 +240,9 @@ impl Reader {
         let unreachable = fault.is_unavailable();
         // A successful poll normally resets the failure timer. Without polls, reset it once the
         // last failure is old enough.
-        if self.last_failure.elapsed() > self.cluster.timeout() * RETRY_TIMEOUT_FACTOR {
+        if ottla_platform::elapsed(self.last_failure)
+            > self.cluster.timeout() * RETRY_TIMEOUT_FACTOR
+        {
             self.failing_since = None;
         }
         let since = *self.failing_since.get_or_insert_with(|| {
@@ -249,13 +251,13 @@ impl Reader {
                 self.cluster
                     .log_notice(&format!("{}; trying again", fault.what));
             }
-            Instant::now()
+            ottla_platform::now()
         });
         self.backoff.wait();
         self.find_leaders();
-        self.last_failure = Instant::now();
+        self.last_failure = ottla_platform::now();
         let timeout = self.cluster.timeout();
-        if since.elapsed() <= timeout * RETRY_TIMEOUT_FACTOR {
+        if ottla_platform::elapsed(since) <= timeout * RETRY_TIMEOUT_FACTOR {
             return Ok(());
         }
         if !(self.reading.endless && unreachable) {

@@ -9,7 +9,6 @@
 //! order, so its lag comes from the broker, which leaves out the finished ones.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::SystemTime;
 
 use ottla_protocol::lag::lag;
 
@@ -18,7 +17,6 @@ use crate::cluster::Cluster;
 use crate::cluster::offsets::{At, EARLIEST, Found, LATEST};
 use crate::cluster::share_offsets::ShareOffset;
 use crate::error::Outcome;
-use crate::values::epoch_ms;
 
 /// A partition for which the group has committed an offset, or that is assigned to one of its
 /// members.
@@ -53,7 +51,7 @@ pub fn rows(cluster: &mut Cluster, view: &GroupView) -> Outcome<Vec<LagRow>> {
     let ends = cluster.list_offsets_at(&leaders, &partitions, LATEST)?;
     let behind = oldest_unread(&committed, &starts, &ends);
     let first = cluster.first_records(&leaders, &behind)?;
-    let now_ms = epoch_ms(SystemTime::now());
+    let now_ms = ottla_platform::wall_ms();
     let rows = partitions.into_iter().map(|at| {
         let offset = committed.get(&at).copied();
         let end = ends.get(&at).copied();

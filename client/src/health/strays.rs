@@ -1,7 +1,7 @@
 //! Lists and removes the stray folders of a broker: logs on disk that belong to none of its
 //! replicas. Apache Kafka and earlier Ottla releases do not report them.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::health::StrayFolder;
@@ -40,18 +40,18 @@ pub fn remove(cluster: &mut Cluster, broker: i32, folders: &[StrayFolder]) -> Ou
         let why = "this operation requires ALTER on the cluster";
         return Err(Error::broker(&doing, code, Some(why)));
     }
-    let give_up_at = Instant::now() + cluster.timeout();
+    let give_up_at = ottla_platform::now() + cluster.timeout();
     loop {
         let listed = list(cluster, broker)?.unwrap_or_default();
         let was_named = |left: &&StrayFolder| folders.iter().any(|one| one.folder == left.folder);
         let Some(left) = listed.iter().find(was_named) else {
             return Ok(());
         };
-        if Instant::now() >= give_up_at {
+        if ottla_platform::now() >= give_up_at {
             let why = format!("{} still exists: {}", left.folder, left.reason);
             let code = ErrorCode::REQUEST_TIMED_OUT.0;
             return Err(Error::broker(&doing, code, Some(&why)));
         }
-        std::thread::sleep(POLL_EVERY);
+        ottla_platform::sleep(POLL_EVERY);
     }
 }

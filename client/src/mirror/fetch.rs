@@ -147,7 +147,7 @@ impl Cluster {
                 let code = ErrorCode::THROTTLING_QUOTA_EXCEEDED.0;
                 Error::broker("fetching", code, Some(why))
             })?;
-            std::thread::sleep(pause);
+            ottla_platform::sleep(pause);
             // Request less: a fetch as large as a whole quota window never succeeds while other
             // clients share the quota.
             limits.total_bytes = limits.total_bytes.div_ceil(4);

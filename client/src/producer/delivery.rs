@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use ottla_protocol::error::ErrorCode;
 use ottla_state::placement::partition_of_key;
@@ -11,7 +10,6 @@ use ottla_state::placement::partition_of_key;
 use super::verdict::Rejection;
 use crate::error::Error;
 use crate::record::Record;
-use crate::values::epoch_ms;
 
 /// The maximum size of a batch: half of a topic's default `max.message.bytes`.
 pub const BATCH_SIZE_BYTES: usize = 512 * 1024;
@@ -81,7 +79,7 @@ impl<'a> Delivery<'a> {
         leaders: &[i32],
         listener: &'a mut dyn DeliveryListener,
     ) -> Self {
-        let now_ms = epoch_ms(SystemTime::now());
+        let now_ms = ottla_platform::wall_ms();
         let count = leaders.len() as i32;
         // Records without a key all go to one partition, chosen from the current time, so that they
         // stay in order.
