@@ -23,6 +23,7 @@ use ottla_replica::mover::Mover;
 use ottla_replica::partition::map::PartitionMap;
 use ottla_replica::trust::LastRun;
 use ottla_security::quota::Buckets;
+use ottla_service::Board;
 use ottla_storage::image::StateStoreHome;
 use ottla_tier::Tier;
 use parking_lot::Mutex;
@@ -76,6 +77,8 @@ pub struct Broker {
     pub inter_broker: Arc<InterBroker>,
     pub states: Arc<States>,
     pub tier: Arc<Tier>,
+    /// The status of the backups, links, tables and tiers that this broker works on.
+    pub copies: Board,
     /// Why the balancer cannot continue, if it runs on this broker.
     pub balancer_obstacles: Arc<Mutex<Vec<String>>>,
     pub clients: Clients,
@@ -302,6 +305,7 @@ impl Broker {
             producer_ids,
             states: Arc::new(states),
             tier,
+            copies: Board::default(),
             balancer_obstacles: Arc::default(),
             coordinators,
             inter_broker,

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use ottla_broker::api;
-use ottla_protocol::health::{CLIENT_KINDS, NODE_KINDS};
+use ottla_protocol::health::{CLIENT_KINDS, COPY_KINDS, NODE_KINDS};
 
 /// Compares a page with the generated text, or rewrites it if `UPDATE` is set.
 fn check(page: &str, generated: &str) {
@@ -48,7 +48,7 @@ fn the_page_of_the_protocol_equals_its_table() {
 fn every_health_id_is_on_the_troubleshooting_page() {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operate/troubleshooting.md");
     let page = fs::read_to_string(page).expect("the page");
-    for kind in NODE_KINDS.iter().chain(CLIENT_KINDS) {
+    for kind in NODE_KINDS.iter().chain(COPY_KINDS).chain(CLIENT_KINDS) {
         assert!(page.contains(&format!("`{}`", kind.id)), "{}", kind.id);
     }
 }

@@ -32,21 +32,27 @@ pub struct Kind {
     causes: &'static [&'static str],
     /// What the operator should do.
     pub next: &'static str,
+    is_about_copies: bool,
 }
 
 macro_rules! kinds {
-    ($(#[$doc:meta])* $list:ident:
+    ($(#[$doc:meta])* $list:ident, is_about_copies: $is_about_copies:literal;
      $($name:ident $id:literal $severity:ident $($cause:literal)|+ $next:literal;)*) => {
-        $(pub const $name: Kind =
-            Kind { id: $id, severity: Severity::$severity, causes: &[$($cause),+], next: $next };)*
+        $(pub const $name: Kind = Kind {
+            id: $id,
+            severity: Severity::$severity,
+            causes: &[$($cause),+],
+            next: $next,
+            is_about_copies: $is_about_copies,
+        };)*
         $(#[$doc])*
         pub const $list: &[Kind] = &[$($name),*];
     };
 }
 
 kinds! {
-    /// The kinds that a node reports.
-    NODE_KINDS:
+    /// The kinds that a node reports about itself and the cluster.
+    NODE_KINDS, is_about_copies: false;
     NO_CONTROLLER "no_controller" Unavailable
         "No active controller is known, so the metadata may be stale"
         "start a majority of the voters, and check that this node reaches their controller \
@@ -163,6 +169,60 @@ kinds! {
            there"
         "create or repair the named dead-letter topic, with errors.deadletterqueue.group.enable=\
          true; or remove the group's errors.deadletterqueue.topic.name, which drops these records";
+    STRAY_FOLDERS "stray_folders" Remark
+        "A folder takes up space but belongs to no replica of this broker"
+        | "{count} folders take up space but belong to no replica of this broker"
+        "`ottla cluster logdirs --strays` lists them, and --remove-strays removes them. If the \
+         cluster has lost metadata, they may be the last copy of their records";
+}
+
+kinds! {
+    /// The kinds that a node reports about the copies of its logs: backups, links, tables and the
+    /// remote tier. They never decide whether a broker is ready, or whether it can be stopped.
+    COPY_KINDS, is_about_copies: true;
+    ARCHIVE_FAILING "archive_failing" Degraded
+        "Backups to the archive fail"
+        "remove the named cause; until then retention and compaction wait for the archive";
+    ARCHIVE_OVERDUE "archive_overdue" Degraded
+        "A backup to the archive is overdue"
+        "check that the archive's store answers and that every partition has a leader; until then \
+         retention and compaction wait for the archive";
+    ARCHIVE_MISSED_RECORDS "archive_missed_records" Degraded
+        "The archive has missed records of 1 partition"
+        | "The archive has missed records of {count} partitions"
+        "these records were removed before a backup had them, so no restore returns them; remove \
+         the cause, then run `ottla cluster acknowledge-losses`";
+    LINK_FAILING "link_failing" Degraded
+        "A link fails or has stopped" | "Links fail or have stopped in {count} places"
+        "remove the named cause; `ottla link status NAME` shows every partition";
+    LINK_OVERDUE "link_overdue" Degraded
+        "A link makes no progress" | "Links make no progress in {count} places"
+        "check that the source cluster answers this broker; `ottla link status NAME` shows the lag";
+    LINK_MISSED_RECORDS "link_missed_records" Degraded
+        "A link has missed records of 1 partition"
+        | "Links have missed records of {count} partitions"
+        "the source removed these records before they were copied; raise its retention, then run \
+         `ottla cluster acknowledge-losses`";
+    LINK_PAUSED "link_paused" Remark
+        "A link is paused" | "{count} links are paused"
+        "run `ottla link resume NAME` before the source's retention removes uncopied records";
+    TABLES_FAILING "tables_failing" Degraded
+        "The table of 1 topic makes no progress" | "The tables of {count} topics make no progress"
+        "remove the named cause; until then retention and compaction wait for these tables";
+    TABLES_OVERDUE "tables_overdue" Degraded
+        "A commit to the table of 1 topic is overdue"
+        | "Commits to the tables of {count} topics are overdue"
+        "check that the tables' store and catalog answer; until then retention and compaction wait \
+         for these tables";
+    TABLES_MISSED_RECORDS "tables_missed_records" Degraded
+        "A table has missed records of 1 partition"
+        | "Tables have missed records of {count} partitions"
+        "these records were removed before their table had them; remove the cause, then run `ottla \
+         cluster acknowledge-losses`";
+    TABLES_WITHOUT_URL "tables_without_url" Remark
+        "1 topic has ottla.table, but this broker writes no tables"
+        | "{count} topics have ottla.table, but this broker writes no tables"
+        "set ottla.table.url on every broker, and restart them";
     TIER_STORE_FAILING "tier_store_failing" Degraded
         "The object store fails for 1 tiered partition"
         | "The object store fails for {count} tiered partitions"
@@ -178,23 +238,11 @@ kinds! {
         | "{count} objects of tiered partitions are damaged or missing"
         "put the named objects back into the store, or give up their records and all older ones \
          with `ottla topic trim`";
-    TABLES_FAILING "tables_failing" Degraded
-        "The table of 1 topic makes no progress" | "The tables of {count} topics make no progress"
-        "remove the named cause; until then retention and compaction wait for these tables";
-    TABLES_WITHOUT_URL "tables_without_url" Remark
-        "1 topic has ottla.table, but this broker writes no tables"
-        | "{count} topics have ottla.table, but this broker writes no tables"
-        "set ottla.table.url on every broker, and restart them";
-    STRAY_FOLDERS "stray_folders" Remark
-        "A folder takes up space but belongs to no replica of this broker"
-        | "{count} folders take up space but belong to no replica of this broker"
-        "`ottla cluster logdirs --strays` lists them, and --remove-strays removes them. If the \
-         cluster has lost metadata, they may be the last copy of their records";
 }
 
 kinds! {
     /// The kinds that only a client can detect.
-    CLIENT_KINDS:
+    CLIENT_KINDS, is_about_copies: false;
     BROKERS_UNREACHABLE "brokers_unreachable" Unknown
         "Broker {ids} does not respond" | "Brokers {ids} do not respond"
         "start them, or check their advertised.listeners and the network from here";
@@ -226,6 +274,7 @@ impl Kind {
             next: self.next.to_owned(),
             count: 1,
             of: Vec::new(),
+            about_copies: self.is_about_copies,
         }
     }
 
@@ -275,6 +324,9 @@ pub struct Problem {
     pub count: usize,
     /// The names of the first affected items.
     pub of: Vec<String>,
+    /// Release 0.3.0 does not send this field, so use [`Problem::is_about_copies`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub about_copies: bool,
 }
 
 impl Problem {
@@ -284,6 +336,11 @@ impl Problem {
 
     pub fn is_remark(&self) -> bool {
         self.severity == Severity::Remark
+    }
+
+    /// Whether the problem is about a backup, a link, a table or the remote tier.
+    pub fn is_about_copies(&self) -> bool {
+        self.about_copies || COPY_KINDS.iter().any(|kind| self.is(*kind))
     }
 
     #[must_use]
@@ -348,6 +405,23 @@ mod tests {
         let problem = BROKERS_FENCED.of((0..500).map(|n| n.to_string())).unwrap();
         assert_eq!((problem.count, problem.of.len()), (500, NAMES_MAX));
         assert_eq!(problem.names(2), "0, 1, and 498 more");
+    }
+
+    #[test]
+    fn problems_about_copies_are_recognised_in_the_reports_of_older_and_newer_brokers() {
+        let is_about_copies = |id: &str, about_copies| {
+            let problem = Problem {
+                id: id.to_owned(),
+                about_copies,
+                ..NO_LEASE.problem()
+            };
+            problem.is_about_copies()
+        };
+        assert!(is_about_copies("tier_store_failing", false));
+        assert!(is_about_copies("newer", true));
+        assert!(!is_about_copies("newer", false));
+        assert!(!is_about_copies("log_dir_full", false));
+        assert!(LINK_FAILING.problem().about_copies);
     }
 
     #[test]

@@ -124,6 +124,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "broker",
         &[
+            "ottla-service",
             "ottla-tier",
             "ottla-security",
             "ottla-state-engine",

@@ -10,7 +10,7 @@ use std::ops::Add;
 
 use ottla_coordinator::context::{RebalanceCause, RemovalCause};
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::health::NODE_KINDS;
+use ottla_protocol::health::{COPY_KINDS, NODE_KINDS};
 use ottla_protocol::tiering::TieredReplica;
 use ottla_storage::log::Reason;
 
@@ -653,7 +653,7 @@ pub const METRICS: &[Metric] = &[
         "For each kind of problem that /health reports: the number of partitions, brokers or \
          files affected, as seen by this node; 0 if the problem is absent.",
         Labeled(&["problem"], |gathered, samples| {
-            for kind in NODE_KINDS {
+            for kind in NODE_KINDS.iter().chain(COPY_KINDS) {
                 let problems = gathered.observation.problems.iter();
                 let count = problems.filter(|one| one.is(*kind)).map(|one| one.count);
                 samples.add(&[kind.id], count.sum::<usize>() as f64);
