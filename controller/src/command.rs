@@ -18,6 +18,7 @@ use uuid::Uuid;
 
 use crate::decide::DiskProblems;
 use crate::record::{BrokerEndpoint, BrokerEpoch, ConfigResource, FeatureRange, PartitionEpoch};
+use crate::services::BrokerServices;
 use crate::tier::{TierChange, TierChangeError, TierState};
 use crate::version::Level;
 
@@ -132,6 +133,12 @@ pub enum Command {
     /// `PartitionsAltered`.
     DeleteRecords {
         partitions: Vec<RecordDeletion>,
+    },
+    /// A broker's report of the services that it has, and of those whose store it cannot use.
+    ReportServices {
+        broker_id: BrokerId,
+        broker_epoch: BrokerEpoch,
+        services: BrokerServices,
     },
     /// Moves leaderships off drained brokers and off stalled or full disks.
     /// The active controller submits this command to itself; it is never sent to another node.
@@ -362,6 +369,7 @@ pub enum CommandReply {
     /// One result per change, in request order.
     SecurityAltered(Vec<Result<SecurityChanged, SecurityError>>),
     NodeChanged(Result<(), NodeError>),
+    ServicesReported(Result<(), FencingError>),
     /// The controller rejected the whole command, or cannot report its outcome.
     Refused(Refusal),
 }

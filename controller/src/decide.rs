@@ -105,6 +105,11 @@ pub fn decide(
             broker_id,
             broker_epoch,
         } => brokers::set_fenced(image, limits, *broker_id, *broker_epoch, false),
+        Command::ReportServices {
+            broker_id,
+            broker_epoch,
+            services,
+        } => brokers::report_services(image, *broker_id, *broker_epoch, services),
         Command::AlterPartitions(request) => replicas::alter(image, limits, request),
         Command::ElectPreferred {
             partitions,

@@ -136,7 +136,9 @@ impl MetadataDelta {
             }
             MetadataRecord::ProducerIds { .. } => self.producer_ids_changed = true,
             MetadataRecord::Security(_) => self.security_changed = true,
-            MetadataRecord::Removals { .. } | MetadataRecord::Node { .. } => {}
+            MetadataRecord::Removals { .. }
+            | MetadataRecord::Node { .. }
+            | MetadataRecord::Services { .. } => {}
         }
     }
 

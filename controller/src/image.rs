@@ -14,6 +14,7 @@ mod features;
 mod nodes;
 mod removals;
 mod security;
+mod services;
 mod topics;
 
 use std::sync::Arc;
@@ -31,6 +32,7 @@ pub use configs::ConfigsImage;
 pub use features::FeaturesImage;
 pub use nodes::NodesImage;
 pub use removals::RemovalsImage;
+pub use services::ServicesImage;
 pub use topics::{PartitionImage, TopicImage, TopicsImage};
 
 /// All cluster metadata as of position `applied` of the metadata log.
@@ -45,6 +47,7 @@ pub struct MetadataImage {
     pub topics: Arc<TopicsImage>,
     pub brokers: Arc<BrokersImage>,
     pub nodes: Arc<NodesImage>,
+    pub services: Arc<ServicesImage>,
     pub configs: Arc<ConfigsImage>,
     pub features: Arc<FeaturesImage>,
     pub acls: Arc<Acls>,
@@ -65,6 +68,7 @@ impl MetadataImage {
             topics: Arc::default(),
             brokers: Arc::default(),
             nodes: Arc::default(),
+            services: Arc::default(),
             configs: Arc::default(),
             features: Arc::default(),
             acls: Arc::default(),
@@ -88,6 +92,7 @@ impl MetadataImage {
             MetadataRecord::BrokerRegistration(r) => Arc::make_mut(&mut self.brokers).register(r),
             MetadataRecord::BrokerUnregistered { broker_id } => {
                 Arc::make_mut(&mut self.brokers).unregister(*broker_id);
+                Arc::make_mut(&mut self.services).remove(*broker_id);
             }
             MetadataRecord::BrokerFencing { broker_id, fenced } => {
                 Arc::make_mut(&mut self.brokers).set_fenced(*broker_id, *fenced);
@@ -137,6 +142,10 @@ impl MetadataImage {
             MetadataRecord::Node { node_id, state } => {
                 Arc::make_mut(&mut self.nodes).set(*node_id, state)
             }
+            MetadataRecord::Services {
+                broker_id,
+                services,
+            } => Arc::make_mut(&mut self.services).set(*broker_id, services),
             MetadataRecord::Tier {
                 topic_id,
                 partition,
@@ -214,6 +223,7 @@ impl MetadataImage {
         self.features.snapshot(&mut records);
         self.brokers.snapshot(&mut records);
         self.nodes.snapshot(&mut records);
+        self.services.snapshot(&mut records);
         self.topics.snapshot(&mut records);
         self.removals.snapshot(&mut records);
         self.configs.snapshot(&mut records);

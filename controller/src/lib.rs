@@ -34,6 +34,7 @@ pub mod kafka;
 pub mod raft;
 pub mod reconstruct;
 pub mod record;
+pub mod services;
 pub mod tier;
 pub mod version;
 
@@ -45,3 +46,4 @@ pub use decide::{Decision, Limits, decide};
 pub use delta::MetadataDelta;
 pub use image::MetadataImage;
 pub use record::MetadataRecord;
+pub use services::Service;

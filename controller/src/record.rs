@@ -18,6 +18,7 @@ use ottla_security::quota::{Entity, Kind, Rate};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::services::BrokerServices;
 use crate::tier::TierState;
 
 pub(crate) use codec::{Field, Reader};
@@ -298,6 +299,11 @@ pub enum MetadataRecord {
         topic_id: TopicId,
         partition: i32,
         deleted: DeletedRecords,
+    },
+    /// Replaces what a registered broker has reported about its services.
+    Services {
+        broker_id: BrokerId,
+        services: BrokerServices,
     },
 }
 

@@ -52,6 +52,9 @@ impl Level {
     /// From this level on, a log directory has the files that tie its journal, checkpoints and logs
     /// to a run of the broker and to topic ids.
     pub const FILE_IDENTITIES: Level = Level(2);
+    /// From this level on, the metadata records which brokers can use the archive, the tables and
+    /// the remote tier.
+    pub const SERVICES: Level = Level(2);
     /// The highest level that this release supports.
     pub const NEWEST: Level = Level(2);
 
@@ -98,6 +101,7 @@ impl MetadataRecord {
             | MetadataRecord::TopicDeletion { .. } => Level::OPERATIONS,
             MetadataRecord::Tier { .. } => Level::TIERS,
             MetadataRecord::DeletedRecords { .. } => Level::DELETED_RECORDS,
+            MetadataRecord::Services { .. } => Level::SERVICES,
         }
     }
 }
@@ -129,6 +133,7 @@ impl Command {
             | Command::PurgeTopic { .. } => Level::OPERATIONS,
             Command::AlterTier(_) => Level::TIERS,
             Command::DeleteRecords { .. } => Level::DELETED_RECORDS,
+            Command::ReportServices { .. } => Level::SERVICES,
             // `HandOver` has no JSON form, so no level allows forwarding it.
             Command::HandOver(_) => Level(i16::MAX),
             Command::AlterSecurity { changes } => {

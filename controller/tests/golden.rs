@@ -15,6 +15,7 @@ use ottla_controller::record::{
     MetadataRecord, PartitionChangeRecord, PartitionEpoch, PartitionRecord, RemovedReplica,
     SecurityRecord, decode_batch, encode_batch,
 };
+use ottla_controller::services::{BrokerServices, ServiceState};
 use ottla_controller::tier::{TierIndex, TierState};
 use ottla_controller::{Command, Controller, ControllerOptions};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId};
@@ -118,6 +119,19 @@ fn records() -> Vec<(&'static str, MetadataRecord)> {
                 deleted: ottla_controller::record::DeletedRecords {
                     leader_epoch: LeaderEpoch(4),
                     before: Offset(60),
+                },
+            },
+        ),
+        (
+            "services.1",
+            MetadataRecord::Services {
+                broker_id: BrokerId(300),
+                services: BrokerServices {
+                    archive: ServiceState::On,
+                    tables: ServiceState::Off,
+                    tier: ServiceState::Failing,
+                    archive_topics: Some("t".into()),
+                    archive_excluded: None,
                 },
             },
         ),

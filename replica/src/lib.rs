@@ -14,6 +14,7 @@
     )
 )]
 
+mod archived_topics;
 pub mod assignments;
 mod checkpoints;
 pub mod cleaner;

@@ -12,11 +12,13 @@ use ottla_protocol::leader_hint::CurrentLeader;
 use ottla_protocol::types::{BrokerId, TopicId};
 use parking_lot::Mutex;
 
+use crate::archived_topics::ArchivedTopics;
 use crate::task::Notifier;
 
 /// The newest image the controller announced.
 pub struct MetadataCache {
     image: ArcSwap<MetadataImage>,
+    archived: ArcSwap<ArchivedTopics>,
     topics_version: AtomicU64,
     has_quotas: AtomicBool,
     applied: AtomicU64,
@@ -25,7 +27,9 @@ pub struct MetadataCache {
 
 impl MetadataCache {
     pub fn new(image: Arc<MetadataImage>) -> MetadataCache {
+        let archived = ArchivedTopics::default().changed_by(&image);
         MetadataCache {
+            archived: ArcSwap::from_pointee(archived.unwrap_or_default()),
             has_quotas: AtomicBool::new(!image.quotas.is_empty()),
             image: ArcSwap::new(image),
             topics_version: AtomicU64::new(1),
@@ -70,6 +74,13 @@ impl MetadataCache {
         self.has_quotas.load(Ordering::Relaxed)
     }
 
+    /// Whether any registered broker, fenced or not, has reported that it archives the topic. This
+    /// broker's own file counts only once it has reported, and never below level 2, so a caller
+    /// that removes records must also ask the broker's own configuration.
+    pub fn is_archived(&self, topic: &str) -> bool {
+        self.archived.load().includes(topic)
+    }
+
     pub fn image(&self) -> Arc<MetadataImage> {
         self.image.load_full()
     }
@@ -88,6 +99,9 @@ impl MetadataCache {
     pub fn publish(&self, image: Arc<MetadataImage>) {
         let has_quotas = !image.quotas.is_empty();
         self.has_quotas.store(has_quotas, Ordering::Relaxed);
+        if let Some(archived) = self.archived.load().changed_by(&image) {
+            self.archived.store(Arc::new(archived));
+        }
         self.image.store(image);
     }
 }

@@ -19,6 +19,7 @@ use crate::decide::leader_election::{self, Departure, ElectionRules, change};
 use crate::decide::{Decision, Limits};
 use crate::image::{MetadataImage, PartitionImage};
 use crate::record::{BrokerEpoch, BrokerRegistrationRecord, MetadataRecord, NodeState};
+use crate::services::BrokerServices;
 use crate::version::Level;
 
 /// Registers a broker. A new incarnation gets a new broker epoch, and the partitions it leads get
@@ -221,6 +222,25 @@ pub(super) fn set_fenced(
         }
     }
     let reply = CommandReply::FencingChanged(checked);
+    Decision { records, reply }
+}
+
+/// Records the services of a broker, if they have changed.
+pub(super) fn report_services(
+    image: &MetadataImage,
+    broker_id: BrokerId,
+    epoch: BrokerEpoch,
+    services: &BrokerServices,
+) -> Decision {
+    let mut records = Vec::new();
+    let checked = check_epoch(image, broker_id, epoch);
+    if checked.is_ok() && image.services.of(broker_id) != Some(services) {
+        records.push(MetadataRecord::Services {
+            broker_id,
+            services: services.clone(),
+        });
+    }
+    let reply = CommandReply::ServicesReported(checked);
     Decision { records, reply }
 }
 

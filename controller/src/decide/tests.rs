@@ -7,6 +7,7 @@ mod nodes;
 mod placement;
 mod reassignment;
 mod replicas;
+mod services;
 mod tiers;
 
 use std::collections::BTreeSet;

@@ -18,6 +18,7 @@ use super::{
     DeletedRecords, Deletion, FeatureRange, MetadataRecord, NodeState, PartitionChangeRecord,
     PartitionEpoch, PartitionRecord, RemovedReplica, UnsafeElection,
 };
+use crate::services::{BrokerServices, ServiceState};
 use crate::tier::{TierIndex, TierState};
 use field::{BATCH_FORMAT, put, put_bytes, put_varint, struct_fields};
 
@@ -52,6 +53,7 @@ const LIMITED_MOVE: u8 = 21;
 const TOPIC_DELETION: u8 = 22;
 const TIER: u8 = 23;
 const DELETED_RECORDS: u8 = 24;
+const SERVICES: u8 = 25;
 
 const RESOURCE_TOPIC: u8 = 2;
 const RESOURCE_BROKER: u8 = 4;
@@ -72,6 +74,7 @@ struct_fields! {
     ProducerId { 0 }
     TopicId { 0 }
     BrokerEndpoint { listener, host, port, security_protocol }
+    BrokerServices { archive, tables, tier, archive_topics, archive_excluded }
     ControllerAddress { host, port }
     DeletedRecords { leader_epoch, before }
     Deletion { name, deleted_ms, purge_ms }
@@ -177,6 +180,10 @@ fn encode_record(out: &mut Vec<u8>, record: &MetadataRecord) {
             partition,
             deleted,
         } => put!(out, DELETED_RECORDS, topic_id, partition, deleted),
+        MetadataRecord::Services {
+            broker_id,
+            services,
+        } => put!(out, SERVICES, broker_id, services),
         MetadataRecord::TopicDeletion { topic_id, deletion } => {
             put!(out, TOPIC_DELETION, topic_id, deletion)
         }
@@ -296,6 +303,10 @@ fn decode_record(bytes: &[u8]) -> Result<MetadataRecord, RecordError> {
             partition: partition(r)?,
             deleted: r.read()?,
         },
+        SERVICES => MetadataRecord::Services {
+            broker_id: r.read()?,
+            services: r.read()?,
+        },
         LIMITED_MOVE => MetadataRecord::LimitedMove {
             topic_id: r.read()?,
             partition: partition(r)?,
@@ -332,6 +343,25 @@ impl Field for RemovedReplica {
             broker_id: r.read()?,
             leader_epoch: r.read()?,
         })
+    }
+}
+
+impl Field for ServiceState {
+    fn write_to(&self, out: &mut Vec<u8>) {
+        out.push(match self {
+            ServiceState::Off => 0,
+            ServiceState::On => 1,
+            ServiceState::Failing => 2,
+        });
+    }
+
+    fn read_from(r: &mut Reader<'_>) -> Result<Self, RecordError> {
+        match r.read::<u8>()? {
+            0 => Ok(ServiceState::Off),
+            1 => Ok(ServiceState::On),
+            2 => Ok(ServiceState::Failing),
+            _ => Err(RecordError::InvalidValue("service state")),
+        }
     }
 }
 

@@ -7,6 +7,7 @@ use proptest::prelude::*;
 
 use super::codec::RecordError;
 use super::*;
+use crate::services::ServiceState;
 use crate::tier::TierIndex;
 
 pub(crate) fn any_record() -> impl Strategy<Value = MetadataRecord> {
@@ -43,6 +44,10 @@ pub(crate) fn any_record() -> impl Strategy<Value = MetadataRecord> {
                 },
             }
         ),
+        (broker(), any_services()).prop_map(|(broker_id, services)| MetadataRecord::Services {
+            broker_id,
+            services
+        }),
         (broker(), any_node_state())
             .prop_map(|(node_id, state)| MetadataRecord::Node { node_id, state }),
         (topic_id(), option::of(any_deletion()))
@@ -86,6 +91,20 @@ fn any_tier() -> impl Strategy<Value = TierState> {
             swept_to: Offset(signed[4]),
         },
     })
+}
+
+pub(crate) fn any_services() -> impl Strategy<Value = BrokerServices> {
+    let states = vec![ServiceState::Off, ServiceState::On, ServiceState::Failing];
+    let states = vec(prop::sample::select(states), 3);
+    (states, option::of(name()), option::of(name())).prop_map(
+        |(states, archive_topics, archive_excluded)| BrokerServices {
+            archive: states[0],
+            tables: states[1],
+            tier: states[2],
+            archive_topics,
+            archive_excluded,
+        },
+    )
 }
 
 fn any_deletion() -> impl Strategy<Value = Deletion> {

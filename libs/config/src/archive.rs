@@ -10,6 +10,9 @@ use regex::Regex;
 
 use crate::key::{GrammarError, split_list};
 
+pub const TOPICS_KEY: &str = "ottla.archive.topics";
+pub const EXCLUDE_KEY: &str = "ottla.archive.topics.exclude";
+
 #[derive(Clone, Debug, Default)]
 pub struct ArchiveConfig {
     /// `None` disables archiving.
@@ -20,17 +23,39 @@ pub struct ArchiveConfig {
     pub keep: Option<Duration>,
     pub max_bytes_per_second: Option<u64>,
     pub store: StoreOptions,
+    pub(crate) selection: TopicSelection,
+}
+
+impl ArchiveConfig {
+    /// Returns true if this broker archives `topic`.
+    pub fn includes(&self, topic: &str) -> bool {
+        self.url.is_some() && self.selection.includes(topic)
+    }
+}
+
+/// The topics that [`TOPICS_KEY`] and [`EXCLUDE_KEY`] select.
+#[derive(Clone, Debug, Default)]
+pub struct TopicSelection {
     pub(crate) topics: Option<Regex>,
     pub(crate) excluded: Option<Regex>,
 }
 
-impl ArchiveConfig {
-    /// Returns true if `topic` is archived. Records are of little use without their schemas and
+impl TopicSelection {
+    /// Compiles the values of the two keys. An invalid value counts as empty, which selects more
+    /// topics and never fewer.
+    pub fn parse(topics: &str, excluded: &str) -> TopicSelection {
+        let compile = |text: &str| patterns(&split_list(text)).unwrap_or_default();
+        TopicSelection {
+            topics: compile(topics),
+            excluded: compile(excluded),
+        }
+    }
+
+    /// Returns true if `topic` is selected. Records are of little use without their schemas and
     /// the positions of their groups, so those topics are archived unless explicitly excluded.
     pub fn includes(&self, topic: &str) -> bool {
         let matches = |pattern: &Regex| pattern.is_match(topic);
-        self.url.is_some()
-            && topic != TRANSACTIONS_TOPIC
+        topic != TRANSACTIONS_TOPIC
             && !self.excluded.as_ref().is_some_and(matches)
             && (self.topics.as_ref().is_none_or(matches)
                 || [OFFSETS_TOPIC, SHARE_STATE_TOPIC, SCHEMAS_TOPIC].contains(&topic))

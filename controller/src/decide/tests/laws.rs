@@ -4,6 +4,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
+use crate::record::tests::any_services;
 use crate::version::{Level, OTTLA_VERSION};
 
 const NAMES: [&str; 6] = ["a", "b.c", "b_c", "d", "e.f.g", "bad name"];
@@ -69,6 +70,10 @@ pub(crate) fn any_command() -> impl Strategy<Value = Command> {
         1 => (0i32..4, 0i64..20).prop_map(|(id, epoch)| Command::AllocateProducerIds {
             broker_id: BrokerId(id),
             broker_epoch: BrokerEpoch(epoch),
+        }),
+        3 => (0i32..4, 3i64..8, any_services()).prop_map(|(id, epoch, services)| {
+            let broker_epoch = BrokerEpoch(epoch);
+            Command::ReportServices { broker_id: BrokerId(id), broker_epoch, services }
         }),
         1 => (7i16..34).prop_map(|level| Command::UpdateFeatures {
             updates: vec![FeatureUpdate {

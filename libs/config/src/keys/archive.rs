@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ottla_security::Secret;
 
-use crate::archive::patterns;
+use crate::archive::{EXCLUDE_KEY, TOPICS_KEY, patterns};
 use crate::key::{GrammarError, Key, Value, list, long, password, split_list, text};
 
 pub(super) fn non_empty(value: &Value) -> Option<String> {
@@ -78,7 +78,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .sets(|c, v| c.archive.store.secret_access_key = non_empty(v).map(Secret::new)),
     list(
-        "ottla.archive.topics",
+        TOPICS_KEY,
         "",
         "Regular expressions that select the topics to archive, in addition to \
          __consumer_offsets, __share_group_state and _schemas. Each must match a whole topic name. \
@@ -86,16 +86,16 @@ pub(super) const KEYS: &[Key] = &[
     )
     .grammar(check_patterns)
     .cluster_wide()
-    .sets(|c, v| c.archive.topics = patterns(v.list()).unwrap_or_default()),
+    .sets(|c, v| c.archive.selection.topics = patterns(v.list()).unwrap_or_default()),
     list(
-        "ottla.archive.topics.exclude",
+        EXCLUDE_KEY,
         "",
         "Regular expressions that exclude topics from the archive. Each must match a whole topic \
          name.",
     )
     .grammar(check_patterns)
     .cluster_wide()
-    .sets(|c, v| c.archive.excluded = patterns(v.list()).unwrap_or_default()),
+    .sets(|c, v| c.archive.selection.excluded = patterns(v.list()).unwrap_or_default()),
     text(
         "ottla.archive.url",
         "",
