@@ -43,11 +43,7 @@ impl Connector {
 
     /// The TLS configuration and the login for a new connection.
     pub fn access(&self) -> Access {
-        Access {
-            tls: self.certificates.inter_broker_client(&self.config),
-            login: self.config.sasl.between_brokers.clone(),
-            speaks_for: None,
-        }
+        self.certificates.inter_broker_access(&self.config)
     }
 
     pub(crate) fn connect(&self, to: BrokerId, client_id: &str) -> Result<Client, CallError> {

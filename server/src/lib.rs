@@ -2,10 +2,8 @@
 //!
 //! [`node`] starts and stops a whole node: the broker ([`start`]) and the services around it.
 
-mod archive;
 pub mod executor;
 pub mod inter_broker;
-pub mod links;
 pub mod net;
 pub mod node;
 mod peers;
@@ -13,7 +11,6 @@ pub mod signals;
 pub mod start;
 pub mod startup_job;
 pub mod systemd;
-mod tables;
 pub mod tasks;
 mod tier_store;
 

@@ -13,6 +13,8 @@ use ottla_client::error::Error;
 use ottla_config::Config;
 use ottla_config::load::Loaded;
 use ottla_config::memory::Budget;
+use ottla_host::links::{LinkService, SourceOptions};
+use ottla_host::{archive, tables};
 use ottla_http::{Http, HttpError, NodeParts};
 use ottla_replica::shutdown::StopError;
 use ottla_storage::image::{RocksHome, StateStoreHome};
@@ -20,13 +22,10 @@ use ottla_storage::layout;
 use ottla_table::catalog::Catalog;
 use ottla_table::service::Service;
 
-use crate::archive;
 use crate::executor::TaskGroup;
-use crate::links::{LinkService, SourceOptions};
 use crate::signals::Signals;
 use crate::start::{EndError, Running, StartError, Starting, Storage};
 use crate::startup_job::{self, StartupJob};
-use crate::tables;
 use crate::tier_store::TierStore;
 
 /// The reason why a node did not start.
@@ -131,7 +130,7 @@ impl Node {
             tables: tables.clone(),
         };
         let http = Http::start(&parts).map_err(NodeError::Http)?;
-        let links = LinkService::new(&starting, source_options);
+        let links = LinkService::new(parts.config.clone(), parts.kafka, source_options);
         let services = Services {
             schema_registry: Some(http.schema_catalog()),
             archive: archive_reader.map(|reader| Arc::new(reader) as _),
@@ -140,8 +139,15 @@ impl Node {
         };
         let running = starting.start(storage, state_store, services, |broker| http.show(broker));
         let running = running.map_err(NodeError::Broker)?;
-        let archiver = archive::keep(store, &running).map_err(NodeError::ArchiveThread)?;
-        let tables = tables::keep(tables, catalog, http.registry(), &running);
+        let archiver = archive::keep(store, running.broker(), parts.kafka)
+            .map_err(NodeError::ArchiveThread)?;
+        let tables = tables::keep(
+            tables,
+            catalog,
+            http.registry(),
+            running.broker(),
+            parts.kafka,
+        );
         let tables = tables.map_err(NodeError::TableThreads)?;
         links.on_broker_ready(running.broker());
         let started = job.map_or(Ok(None), |job| startup_job::start(job, &running));

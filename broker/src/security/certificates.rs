@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
+use ottla_client::blocking::Access;
 use ottla_config::{Config, ListenerName};
 use ottla_metrics::CertificateSample;
 use ottla_security::tls::{Material, Server, Settings, TlsError, explain};
@@ -119,6 +120,15 @@ impl Certificates {
     /// The TLS configuration for connections to the inter-broker listener of any broker.
     pub fn inter_broker_client(&self, config: &Config) -> Option<Arc<ClientConfig>> {
         self.client(config.replication.listener.as_ref()?)
+    }
+
+    /// The TLS configuration and the login for a new connection to that listener.
+    pub fn inter_broker_access(&self, config: &Config) -> Access {
+        Access {
+            tls: self.inter_broker_client(config),
+            login: config.sasl.between_brokers.clone(),
+            speaks_for: None,
+        }
     }
 
     pub(crate) fn samples(&self) -> Vec<CertificateSample> {

@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use crate::start::{Running, access};
 use ottla_archive::archiver::{Archiver, Host, LocalLog, Placement, View};
 use ottla_archive::format::Topic;
 use ottla_archive::store::Store;
@@ -17,11 +16,15 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) fn keep(store: Option<Store>, running: &Running) -> std::io::Result<Option<Archiver>> {
-    let Some((store, address)) = store.zip(running.inter_broker_address()) else {
+pub fn keep(
+    store: Option<Store>,
+    broker: &Arc<Broker>,
+    address: Option<SocketAddr>,
+) -> std::io::Result<Option<Archiver>> {
+    let Some((store, address)) = store.zip(address) else {
         return Ok(None);
     };
-    let broker = Arc::downgrade(running.broker());
+    let broker = Arc::downgrade(broker);
     Archiver::start(store, BrokerHost { broker, address }).map(Some)
 }
 
@@ -43,7 +46,7 @@ pub(super) fn connect(
         bootstrap: vec![address.to_string()],
         client_id: client_id.to_owned(),
         timeout: TIMEOUT,
-        access: access(&broker),
+        access: broker.certificates.inter_broker_access(&broker.config),
         log_notice: |remark| tracing::debug!("{remark}"),
     };
     Cluster::connect_inside(broker.node_id.0, options)

@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use crate::start::{self, Starting};
 use ottla_broker::broker::Broker;
 use ottla_broker::services::links::{self, LinkSample, Runner};
 use ottla_client::cluster::{ClientOptions, Cluster};
@@ -27,17 +26,21 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub type SourceOptions = fn(&Link, Duration) -> Result<ClientOptions, Error>;
 
 /// The links of this node. They are idle until [`LinkService::on_broker_ready`].
-pub(crate) struct LinkService {
+pub struct LinkService {
     host: Arc<Host>,
     links: Links,
 }
 
 impl LinkService {
-    pub(crate) fn new(starting: &Starting, source_options: SourceOptions) -> Arc<LinkService> {
+    pub fn new(
+        config: Arc<Config>,
+        address: Option<SocketAddr>,
+        source_options: SourceOptions,
+    ) -> Arc<LinkService> {
         let host = Arc::new(Host {
             broker: OnceLock::new(),
-            config: Arc::clone(&starting.config),
-            address: starting.inter_broker_address(),
+            config,
+            address,
             source_options,
         });
         let links = Links::new(Arc::clone(&host) as _);
@@ -45,14 +48,14 @@ impl LinkService {
     }
 
     /// Starts the links, because recovery has ended. A controller-only node runs none.
-    pub(crate) fn on_broker_ready(&self, broker: &Arc<Broker>) {
+    pub fn on_broker_ready(&self, broker: &Arc<Broker>) {
         if self.host.address.is_some() {
             self.host.broker.get_or_init(|| Arc::downgrade(broker));
             self.links.look_again();
         }
     }
 
-    pub(crate) fn stop(&self) {
+    pub fn stop(&self) {
         self.links.stop();
     }
 }
@@ -148,7 +151,7 @@ impl Node for Host {
             client_id: "ottla-link".to_owned(),
             timeout: TIMEOUT,
             access: broker
-                .map(|broker| start::access(&broker))
+                .map(|broker| broker.certificates.inter_broker_access(&broker.config))
                 .unwrap_or_default(),
             log_notice: |remark| tracing::info!("{remark}"),
         };

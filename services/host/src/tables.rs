@@ -25,11 +25,10 @@ use ottla_table::service::{Host, Service, Topic};
 use ottla_table::{Definition, Tables};
 
 use crate::archive::connect;
-use crate::start::Running;
 
 /// Opens the store without contacting it, because an unreachable store must not prevent the broker
 /// from starting.
-pub(super) fn open(config: &Config) -> Outcome<Option<Tables>> {
+pub fn open(config: &Config) -> Outcome<Option<Tables>> {
     let url = config.table.url.as_deref();
     let Some(url) = url.filter(|_| config.replication.is_broker) else {
         return Ok(None);
@@ -43,17 +42,18 @@ pub(super) fn open(config: &Config) -> Outcome<Option<Tables>> {
     ))
 }
 
-pub(super) fn keep(
+pub fn keep(
     tables: Option<Tables>,
     catalog: Option<Catalog>,
     registry: Arc<Registry>,
-    running: &Running,
+    broker: &Arc<Broker>,
+    address: Option<SocketAddr>,
 ) -> std::io::Result<Option<Service>> {
-    let Some((tables, address)) = tables.zip(running.inter_broker_address()) else {
+    let Some((tables, address)) = tables.zip(address) else {
         return Ok(None);
     };
     let host = BrokerHost {
-        broker: Arc::downgrade(running.broker()),
+        broker: Arc::downgrade(broker),
         address,
         registry,
     };
