@@ -15,4 +15,5 @@ pub mod tasks;
 mod tier_store;
 
 pub use ottla_broker::observe::logging;
+pub use ottla_host::OpenError;
 pub use ottla_http::{HttpError, REGISTRY_KEY};

@@ -4,23 +4,15 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ottla_archive::archiver::Archiver;
-use ottla_archive::as_of::ServedArchive;
-use ottla_archive::store::Store;
 use ottla_broker::observe::logging::{self, LoggingError, Output};
 use ottla_broker::services::Services;
-use ottla_client::error::Error;
 use ottla_config::Config;
 use ottla_config::load::Loaded;
-use ottla_config::memory::Budget;
-use ottla_host::links::{LinkService, SourceOptions};
-use ottla_host::{archive, tables};
+use ottla_host::{Copies, OpenError, Setup, SourceOptions, Stores, registry_schemas};
 use ottla_http::{Http, HttpError, NodeParts};
 use ottla_replica::shutdown::StopError;
 use ottla_storage::image::{RocksHome, StateStoreHome};
 use ottla_storage::layout;
-use ottla_table::catalog::Catalog;
-use ottla_table::service::Service;
 
 use crate::executor::TaskGroup;
 use crate::signals::Signals;
@@ -36,11 +28,8 @@ pub enum NodeError {
         configured: PathBuf,
         actual: PathBuf,
     },
-    ArchiveOptions,
-    Archive(Error),
-    ArchiveThread(io::Error),
-    Tables(Error),
-    TableThreads(io::Error),
+    Stores(OpenError),
+    CopyThreads(io::Error),
     Http(HttpError),
     Broker(StartError),
 }
@@ -57,9 +46,7 @@ pub enum ShutdownError {
 pub struct Node {
     pub running: Running,
     pub http: Http,
-    links: Arc<LinkService>,
-    archiver: Option<Archiver>,
-    tables: Option<Service>,
+    copies: Copies,
     startup_job: Option<TaskGroup>,
 }
 
@@ -113,13 +100,8 @@ impl Node {
                 .metadata_dir()
                 .map(|dir| Arc::new(home(dir)) as Arc<dyn StateStoreHome>);
         }
-        let store = open_archive(&config)?;
-        let cache_bytes = config.memory.bytes_for(Budget::ARCHIVE_READS);
-        let archive_reader = open_archive(&config)?.map(|it| ServedArchive::new(it, cache_bytes));
-        let tier_store = open_archive(&config)?.filter(|_| config.has_tier());
-        let tier_store = tier_store.map(|store| TierStore::new(store, &config.tier) as _);
-        let tables = tables::open(&config).map_err(NodeError::Tables)?;
-        let catalog = Catalog::open(&config.table.catalog_settings()).map_err(NodeError::Tables)?;
+        let stores = Stores::open(&config, |store| TierStore::new(store, &config.tier));
+        let stores = stores.map_err(NodeError::Stores)?;
         let starting = Starting::bind(config).map_err(NodeError::Broker)?;
         let parts = NodeParts {
             config: Arc::clone(&starting.config),
@@ -127,37 +109,31 @@ impl Node {
             metrics: Arc::clone(&starting.metrics),
             certificates: Arc::clone(&starting.certificates),
             kafka: starting.inter_broker_address(),
-            tables: tables.clone(),
+            tables: stores.tables.clone(),
         };
         let http = Http::start(&parts).map_err(NodeError::Http)?;
-        let links = LinkService::new(parts.config.clone(), parts.kafka, source_options);
+        let mut copies = Copies::new(Setup {
+            config: Arc::clone(&starting.config),
+            stores,
+            schemas: registry_schemas(http.registry()),
+            source_options,
+            address: starting.inter_broker_address(),
+        });
         let services = Services {
             schema_registry: Some(http.schema_catalog()),
-            archive: archive_reader.map(|reader| Arc::new(reader) as _),
-            tier_store,
-            links: Some(Arc::clone(&links) as _),
+            ..copies.services()
         };
         let running = starting.start(storage, state_store, services, |broker| http.show(broker));
         let running = running.map_err(NodeError::Broker)?;
-        let archiver = archive::keep(store, running.broker(), parts.kafka)
-            .map_err(NodeError::ArchiveThread)?;
-        let tables = tables::keep(
-            tables,
-            catalog,
-            http.registry(),
-            running.broker(),
-            parts.kafka,
-        );
-        let tables = tables.map_err(NodeError::TableThreads)?;
-        links.on_broker_ready(running.broker());
+        copies
+            .start(running.broker())
+            .map_err(NodeError::CopyThreads)?;
         let started = job.map_or(Ok(None), |job| startup_job::start(job, &running));
         let startup_job = started.map_err(|error| NodeError::Broker(error.into()))?;
         Ok(Node {
             running,
             http,
-            links,
-            archiver,
-            tables,
+            copies,
             startup_job,
         })
     }
@@ -167,9 +143,7 @@ impl Node {
         let failure = signals.wait_or(self.running.failure());
         tracing::info!("the broker stops");
         drop(self.startup_job);
-        drop(self.archiver);
-        drop(self.tables);
-        self.links.stop();
+        drop(self.copies);
         self.http.drain();
         let stopped = self.running.stop();
         drop(self.http);
@@ -180,18 +154,6 @@ impl Node {
         tracing::info!("the broker has stopped");
         Ok(())
     }
-}
-
-/// Opens the archive's store without contacting it, because an unreachable store must not prevent
-/// the broker from starting.
-fn open_archive(config: &Config) -> Result<Option<Store>, NodeError> {
-    let url = config.archive.url.as_deref();
-    let Some(url) = url.filter(|_| config.replication.is_broker) else {
-        return Ok(None);
-    };
-    let options = config.archive.store.pairs();
-    let store = Store::open(url, &options.ok_or(NodeError::ArchiveOptions)?);
-    store.map(Some).map_err(NodeError::Archive)
 }
 
 /// Kafka reads a path as Latin-1, whatever the encoding of the file. If the path is not ASCII,

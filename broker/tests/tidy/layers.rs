@@ -184,7 +184,6 @@ const ARROWS: &[(&str, &[&str])] = &[
         &[
             "ottla-net",
             "ottla-host",
-            "ottla-table",
             "ottla-tier",
             "ottla-protocol",
             "ottla-security",

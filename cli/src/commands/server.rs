@@ -135,18 +135,14 @@ pub(super) fn start(
                 .why("log.dirs refers to both: the second is how Kafka reads non-ASCII characters")
                 .hint("rename the folder with the data to the first name")
         }
-        NodeError::ArchiveOptions => {
+        NodeError::Stores(ottla_server::OpenError::ArchiveOptions) => {
             Fault::new("E1401", Exit::Usage, "the configuration is refused")
                 .why("ottla.archive.options: must be NAME=VALUE, separated by commas")
         }
-        NodeError::Archive(error) | NodeError::Tables(error) => error.into(),
-        NodeError::ArchiveThread(error) => start_failure(
+        NodeError::Stores(ottla_server::OpenError::Store(error)) => error.into(),
+        NodeError::CopyThreads(error) => start_failure(
             Exit::Failed,
-            &format!("could not start the archiver thread: {error}"),
-        ),
-        NodeError::TableThreads(error) => start_failure(
-            Exit::Failed,
-            &format!("could not start the threads for tables: {error}"),
+            &format!("could not start the threads for backups and tables: {error}"),
         ),
         NodeError::Http(error) => no_http(&error, &hints),
         NodeError::Broker(error) => not_started(&error, &hints),

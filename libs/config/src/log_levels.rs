@@ -133,7 +133,7 @@ pub const MOVED: &[(&str, &str)] = &[
         "ottla_broker::start::signing_keys",
         "ottla_server::tasks::signing_keys",
     ),
-    ("ottla::commands::server::links", "ottla_host::links"),
+    ("ottla::commands::server::links", "ottla_host"),
     (
         "ottla_broker::coordinators::events",
         "ottla_broker::coordinators::groups::events",
@@ -147,7 +147,7 @@ pub const MOVED: &[(&str, &str)] = &[
         "ottla_broker::coordinators::runtime::replay",
     ),
     ("ottla::commands::server::notify", "ottla_server::systemd"),
-    ("ottla::commands::server::archive", "ottla_host::archive"),
+    ("ottla::commands::server::archive", "ottla_host"),
     ("ottla_broker::balancer", "ottla_broker::cluster::balancer"),
     (
         "ottla_broker::certificates",

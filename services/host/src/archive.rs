@@ -1,71 +1,31 @@
 //! Continuous archiving in a node: gives the archiver access to its broker.
 
-use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use ottla_archive::archiver::{Archiver, Host, LocalLog, Placement, View};
 use ottla_archive::format::Topic;
 use ottla_archive::store::Store;
-use ottla_broker::broker::Broker;
-use ottla_client::cluster::{ClientOptions, Cluster};
-use ottla_client::error::{Error, ErrorKind, Reason};
+use ottla_client::cluster::Cluster;
+use ottla_client::error::Error;
 use ottla_config::memory::Budget;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
 
-const TIMEOUT: Duration = Duration::from_secs(10);
+use crate::local_broker::LocalBroker;
 
-pub fn keep(
-    store: Option<Store>,
-    broker: &Arc<Broker>,
-    address: Option<SocketAddr>,
-) -> std::io::Result<Option<Archiver>> {
-    let Some((store, address)) = store.zip(address) else {
-        return Ok(None);
-    };
-    let broker = Arc::downgrade(broker);
-    Archiver::start(store, BrokerHost { broker, address }).map(Some)
+pub(crate) fn start(store: Store, local: &Arc<LocalBroker>) -> std::io::Result<Archiver> {
+    Archiver::start(store, BrokerHost(Arc::clone(local)))
 }
 
-/// Connects a service of this node to the cluster, with the broker's permissions.
-pub(super) fn connect(
-    broker: &Weak<Broker>,
-    address: SocketAddr,
-    client_id: &str,
-) -> Result<Cluster, Error> {
-    let stopped = || {
-        Error::new(
-            Reason::ConnectFailed,
-            ErrorKind::Unavailable,
-            "the broker has stopped",
-        )
-    };
-    let broker = broker.upgrade().ok_or_else(stopped)?;
-    let options = ClientOptions {
-        bootstrap: vec![address.to_string()],
-        client_id: client_id.to_owned(),
-        timeout: TIMEOUT,
-        access: broker.certificates.inter_broker_access(&broker.config),
-        log_notice: |remark| tracing::debug!("{remark}"),
-    };
-    Cluster::connect_inside(broker.node_id.0, options)
-}
-
-struct BrokerHost {
-    /// A weak reference, so that a thread blocked on the store does not keep a stopped broker's
-    /// files open.
-    broker: Weak<Broker>,
-    address: SocketAddr,
-}
+struct BrokerHost(Arc<LocalBroker>);
 
 impl Host for BrokerHost {
     fn connect(&self) -> Result<Cluster, Error> {
-        connect(&self.broker, self.address, "ottla-archive")
+        self.0.connect("ottla-archive")
     }
 
     fn view(&self) -> Option<View> {
-        let broker = self.broker.upgrade()?;
+        let broker = self.0.get()?;
         let image = broker.metadata.image();
         let config = broker.live_config();
         let is_alive = |id: &BrokerId| image.brokers.is_alive(*id);
@@ -104,7 +64,7 @@ impl Host for BrokerHost {
     }
 
     fn log(&self, one: &Placement) -> Option<LocalLog> {
-        let replicas = &self.broker.upgrade()?.replicas;
+        let replicas = &self.0.get()?.replicas;
         let topic = replicas.partitions.topic_by_id(one.topic_id)?;
         let partition = topic.partition(one.partition)?;
         // `marks` times out on a stalled disk, whereas `checkpoint_marks` would block, so `marks`
@@ -121,7 +81,7 @@ impl Host for BrokerHost {
     }
 
     fn release(&self, archived: &[Topic]) {
-        if let Some(broker) = self.broker.upgrade() {
+        if let Some(broker) = self.0.get() {
             broker.replicas.hold.release(archived.iter().map(|topic| {
                 let all = topic.partitions.iter();
                 let ends = all.map(|it| (Offset(it.end), it.leader_epoch.map(LeaderEpoch)));
@@ -131,14 +91,14 @@ impl Host for BrokerHost {
     }
 
     fn count_copied(&self, size_bytes: u64) {
-        if let Some(broker) = self.broker.upgrade() {
+        if let Some(broker) = self.0.get() {
             let hold = &broker.replicas.hold;
             hold.count(|counted| counted.copied_bytes += size_bytes);
         }
     }
 
     fn count_failure(&self) {
-        if let Some(broker) = self.broker.upgrade() {
+        if let Some(broker) = self.0.get() {
             broker.replicas.hold.count(|counted| counted.failures += 1);
         }
     }

@@ -1,16 +1,13 @@
 //! Connects a running broker to its link runners. Neither crate depends on the other.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_broker::broker::Broker;
 use ottla_broker::services::links::{self, LinkSample, Runner};
 use ottla_client::cluster::{ClientOptions, Cluster};
 use ottla_client::error::Error;
 use ottla_client::mirror::MIRROR_OF;
-use ottla_config::Config;
 use ottla_config::alter::check_new_topic;
 use ottla_config::memory::Budget;
 use ottla_controller::record::ConfigResource;
@@ -20,62 +17,46 @@ use ottla_link::report::Progress;
 use ottla_link::run::{Links, Node};
 use ottla_protocol::types::TopicId;
 
-const TIMEOUT: Duration = Duration::from_secs(10);
+use crate::local_broker::{LocalBroker, TIMEOUT};
 
 /// Turns the client properties of a link into the options for connecting to its source.
 pub type SourceOptions = fn(&Link, Duration) -> Result<ClientOptions, Error>;
 
-/// The links of this node. They are idle until [`LinkService::on_broker_ready`].
-pub struct LinkService {
-    host: Arc<Host>,
+/// The links of this node. They are idle until the broker is ready.
+pub(crate) struct LinkService {
     links: Links,
 }
 
 impl LinkService {
-    pub fn new(
-        config: Arc<Config>,
-        address: Option<SocketAddr>,
-        source_options: SourceOptions,
-    ) -> Arc<LinkService> {
-        let host = Arc::new(Host {
-            broker: OnceLock::new(),
-            config,
-            address,
+    pub(crate) fn new(local: Arc<LocalBroker>, source_options: SourceOptions) -> Arc<LinkService> {
+        let links = Links::new(Arc::new(Host {
+            local,
             source_options,
-        });
-        let links = Links::new(Arc::clone(&host) as _);
-        Arc::new(LinkService { host, links })
+        }));
+        Arc::new(LinkService { links })
     }
 
-    /// Starts the links, because recovery has ended. A controller-only node runs none.
-    pub fn on_broker_ready(&self, broker: &Arc<Broker>) {
-        if self.host.address.is_some() {
-            self.host.broker.get_or_init(|| Arc::downgrade(broker));
-            self.links.look_again();
-        }
+    pub(crate) fn start(&self) {
+        self.links.look_again();
     }
 
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.links.stop();
     }
 }
 
 struct Host {
-    /// Empty until the broker is ready, so that no link runs while the logs are being recovered.
-    broker: OnceLock<Weak<Broker>>,
-    config: Arc<Config>,
-    address: Option<SocketAddr>,
+    local: Arc<LocalBroker>,
     source_options: SourceOptions,
 }
 
 impl Host {
-    fn broker(&self) -> Option<Arc<Broker>> {
-        self.broker.get()?.upgrade()
-    }
-
     /// Reads the metadata. Returns the default before the broker is ready and after it has stopped.
     fn read<T: Default>(&self, read: impl FnOnce(&ottla_controller::MetadataImage) -> T) -> T {
-        let result = self.broker().map(|broker| read(&broker.metadata.image()));
+        let result = self
+            .local
+            .get()
+            .map(|broker| read(&broker.metadata.image()));
         result.unwrap_or_default()
     }
 }
@@ -88,11 +69,11 @@ fn owned(keys: &BTreeMap<Arc<str>, Arc<str>>) -> Keys {
 
 impl Node for Host {
     fn id(&self) -> i32 {
-        self.config.node_id
+        self.local.config.node_id
     }
 
     fn fetch_bytes_max(&self) -> usize {
-        self.config.memory.bytes_for(Budget::LINK_FETCH)
+        self.local.config.memory.bytes_for(Budget::LINK_FETCH)
     }
 
     fn runs_metadata_sync(&self) -> bool {
@@ -135,27 +116,18 @@ impl Node for Host {
     }
 
     fn held_from(&self, topic: TopicId, partition: i32) -> Option<i64> {
-        let replicas = &self.broker()?.replicas;
+        let replicas = &self.local.get()?.replicas;
         let topic = replicas.partitions.topic_by_id(topic)?;
         Some(replicas.hold.on(topic.partition(partition)?)?.0)
     }
 
     fn accepts_config(&self, key: &str, value: &str) -> bool {
-        check_new_topic([(key, Some(value))], &self.config).is_ok_and(|set| set.contains_key(key))
+        check_new_topic([(key, Some(value))], &self.local.config)
+            .is_ok_and(|set| set.contains_key(key))
     }
 
     fn connect(&self) -> Result<Cluster, Error> {
-        let broker = self.broker();
-        let options = ClientOptions {
-            bootstrap: self.address.iter().map(SocketAddr::to_string).collect(),
-            client_id: "ottla-link".to_owned(),
-            timeout: TIMEOUT,
-            access: broker
-                .map(|broker| broker.certificates.inter_broker_access(&broker.config))
-                .unwrap_or_default(),
-            log_notice: |remark| tracing::info!("{remark}"),
-        };
-        Cluster::connect_inside(self.id(), options)
+        self.local.connect("ottla-link")
     }
 
     fn source_options(&self, link: &Link) -> Result<ClientOptions, Error> {

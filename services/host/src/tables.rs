@@ -1,9 +1,8 @@
 //! The tables of a node: gives their service access to its broker.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
 
 use ottla_broker::broker::Broker;
 use ottla_client::cluster::Cluster;
@@ -24,11 +23,20 @@ use ottla_table::catalog::Catalog;
 use ottla_table::service::{Host, Service, Topic};
 use ottla_table::{Definition, Tables};
 
-use crate::archive::connect;
+use crate::local_broker::LocalBroker;
 
-/// Opens the store without contacting it, because an unreachable store must not prevent the broker
-/// from starting.
-pub fn open(config: &Config) -> Outcome<Option<Tables>> {
+/// Returns the schemas of the topic with the given name.
+pub type SchemaSource = Arc<dyn Fn(&str) -> Box<dyn Schemas> + Send + Sync>;
+
+/// Returns the schemas in this node's copy of the registry.
+pub fn registry_schemas(registry: Arc<Registry>) -> SchemaSource {
+    Arc::new(move |topic: &str| -> Box<dyn Schemas> {
+        let source = LocalRegistry(Arc::clone(&registry));
+        Box::new(TopicSchemas::new(source, topic))
+    })
+}
+
+pub(crate) fn open(config: &Config) -> Outcome<Option<Tables>> {
     let url = config.table.url.as_deref();
     let Some(url) = url.filter(|_| config.replication.is_broker) else {
         return Ok(None);
@@ -42,45 +50,36 @@ pub fn open(config: &Config) -> Outcome<Option<Tables>> {
     ))
 }
 
-pub fn keep(
-    tables: Option<Tables>,
+pub(crate) fn start(
+    tables: Tables,
     catalog: Option<Catalog>,
-    registry: Arc<Registry>,
-    broker: &Arc<Broker>,
-    address: Option<SocketAddr>,
-) -> std::io::Result<Option<Service>> {
-    let Some((tables, address)) = tables.zip(address) else {
-        return Ok(None);
-    };
+    schemas: &SchemaSource,
+    local: &Arc<LocalBroker>,
+) -> std::io::Result<Service> {
     let host = BrokerHost {
-        broker: Arc::downgrade(broker),
-        address,
-        registry,
+        local: Arc::clone(local),
+        schemas: Arc::clone(schemas),
     };
-    Service::start(tables, catalog, host).map(Some)
+    Service::start(tables, catalog, host)
 }
 
 struct BrokerHost {
-    /// A weak reference, so that a thread blocked on the store does not keep a stopped broker's
-    /// files open.
-    broker: Weak<Broker>,
-    address: SocketAddr,
-    registry: Arc<Registry>,
+    local: Arc<LocalBroker>,
+    schemas: SchemaSource,
 }
 
 impl Host for BrokerHost {
     fn connect(&self) -> Outcome<Cluster> {
-        connect(&self.broker, self.address, "ottla-tables")
+        self.local.connect("ottla-tables")
     }
 
     fn schemas(&self, topic: &str) -> Box<dyn Schemas> {
-        let source = LocalRegistry(Arc::clone(&self.registry));
-        Box::new(TopicSchemas::new(source, topic))
+        (self.schemas)(topic)
     }
 
     fn topics(&self) -> Vec<Topic> {
         let is_open = |broker: &Arc<Broker>| !broker.replicas.opening.load(Ordering::Acquire);
-        let Some(broker) = self.broker.upgrade().filter(is_open) else {
+        let Some(broker) = self.local.get().filter(is_open) else {
             return Vec::new();
         };
         let image = broker.metadata.image();
@@ -118,7 +117,7 @@ impl Host for BrokerHost {
     }
 
     fn marker(&self) -> Option<String> {
-        match self.broker.upgrade() {
+        match self.local.get() {
             Some(broker) => broker.live_config().table.id.clone(),
             // No marker has this name, so a thread that outlives its broker trusts no store.
             None => Some("stopped".to_owned()),
@@ -126,20 +125,20 @@ impl Host for BrokerHost {
     }
 
     fn scratch(&self) -> PathBuf {
-        let broker = self.broker.upgrade();
+        let broker = self.local.get();
         let mut dirs = broker.iter().flat_map(|broker| &broker.config.log_dirs);
         let existing = dirs.find(|dir| dir.is_dir());
         existing.cloned().unwrap_or_else(std::env::temp_dir)
     }
 
     fn release(&self, topic: TopicId, offsets: Vec<(Offset, LeaderEpoch)>) {
-        if let Some(broker) = self.broker.upgrade() {
+        if let Some(broker) = self.local.get() {
             broker.replicas.hold.tables.release(topic, offsets);
         }
     }
 
     fn report(&self, topic: TopicId, failure: Option<String>) {
-        if let Some(broker) = self.broker.upgrade() {
+        if let Some(broker) = self.local.get() {
             broker.replicas.hold.tables.report(topic, failure);
         }
     }
