@@ -12,4 +12,5 @@ pub mod peers;
 pub(crate) mod producer_ids;
 pub mod publisher;
 pub(crate) mod purger;
+pub(crate) mod service_reporter;
 pub mod suspects;

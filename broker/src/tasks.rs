@@ -22,6 +22,7 @@ use crate::cluster::controller_driver::task::controller_task;
 use crate::cluster::isr_and_elections::{Parts, isr_task, preferred_election_task};
 use crate::cluster::publisher;
 use crate::cluster::purger::Purger;
+use crate::cluster::service_reporter::ServiceReporter;
 use crate::request::validation_pool;
 use crate::services::schemas;
 use crate::state::jobs::Lane;
@@ -292,6 +293,12 @@ pub const TASKS: &[TaskSpec<TaskContext>] = &[
         duty: "Purges deleted topics when their time is over, or when a disk runs short.",
         kind: Kind::Normal,
         build: |it| one(Purger::new(&it.broker)),
+    },
+    TaskSpec {
+        name: "service-report",
+        duty: "Tells the controller whether this broker can use the archive, tables and the tier.",
+        kind: Kind::Normal,
+        build: |it| one(ServiceReporter::new(&it.broker)),
     },
 ];
 

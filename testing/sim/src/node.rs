@@ -55,7 +55,13 @@ struct Scheduled {
 
 /// The rows that a world schedules in steps of their own, because their timing is a fault that it
 /// injects. [`Node::tick`] runs all other rows.
-const STEPPED_ROWS: [&str; 4] = ["controller", "metadata", "flush", "cold-read"];
+const STEPPED_ROWS: [&str; 5] = [
+    "controller",
+    "metadata",
+    "service-report",
+    "flush",
+    "cold-read",
+];
 
 /// Returns `ottla.journal.bytes` for a seed. Most values give a journal, recycled either constantly
 /// or rarely.
@@ -116,7 +122,8 @@ impl Node {
         scheduled.task.run(&At(self.broker.clock.now()));
     }
 
-    /// Runs the controller and applies its changes. An error means that this broker has ended.
+    /// Runs the controller, applies its changes, and reports the broker's services to it. An error
+    /// means that this broker has ended.
     pub(crate) fn run_controller(&mut self) -> Result<(), String> {
         for row in ["controller", "metadata"] {
             if let Some(why) = self.broker.replicas.fatal.get() {
@@ -124,6 +131,7 @@ impl Node {
             }
             self.run_row(row);
         }
+        self.run_row("service-report");
         Ok(())
     }
 
