@@ -8,6 +8,7 @@ pub(crate) mod forwarded;
 pub mod inter_broker;
 pub mod isr_and_elections;
 pub(crate) mod metadata_history;
+mod owner;
 pub mod peers;
 pub(crate) mod producer_ids;
 pub mod publisher;

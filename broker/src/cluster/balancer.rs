@@ -28,6 +28,7 @@ use crate::broker::Broker;
 use crate::cluster::controller_handle::ControllerHandle;
 use crate::cluster::inter_broker::{Channel, InterBroker};
 use crate::cluster::isr_and_elections::misplaced;
+use crate::cluster::owner::owns_cluster_tasks;
 use round::Round;
 
 /// The shortest time between two rounds, and the time after which one runs although the metadata
@@ -82,10 +83,9 @@ impl Balancer {
     }
 
     fn has_work(&self, image: &MetadataImage) -> bool {
-        let first = image.brokers.alive().next().map(|broker| broker.id);
         let balances =
             || self.live_config.get().replication.balances && image.brokers.iter().count() > 1;
-        first == Some(self.node_id)
+        owns_cluster_tasks(image, self.node_id)
             && Level::of(image) >= Level::OPERATIONS
             && (image
                 .nodes

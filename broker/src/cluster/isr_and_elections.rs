@@ -30,6 +30,7 @@ use ottla_replica::log_dirs::LogDirs;
 use ottla_replica::trust::Trust;
 
 use crate::cluster::controller_handle::ControllerHandle;
+use crate::cluster::owner::owns_cluster_tasks;
 
 /// The maximum number of partitions in one controller command.
 const PARTITIONS_MAX: usize = 1_000;
@@ -214,10 +215,11 @@ fn log_ends(parts: &Parts) -> Vec<LogEnds> {
 /// one broker does this for the whole cluster.
 fn elect_preferred(parts: &Parts) {
     let config = parts.live_config.get();
-    if !config.replication.leader_rebalance || !runs_cluster_tasks(parts) {
+    let image = parts.metadata.image();
+    if !config.replication.leader_rebalance || !owns_cluster_tasks(&image, parts.node_id) {
         return;
     }
-    let mut partitions = misplaced(&parts.metadata.image());
+    let mut partitions = misplaced(&image);
     partitions.truncate(PARTITIONS_MAX);
     if partitions.is_empty() {
         return;
@@ -233,7 +235,7 @@ fn elect_preferred(parts: &Parts) {
 /// Raises the replication factor of the coordinator and schema topics towards the configured value
 /// as brokers join. These topics may have been created when fewer brokers existed.
 fn grow_internal_topics(parts: &Parts) {
-    if runs_cluster_tasks(parts) {
+    if owns_cluster_tasks(&parts.metadata.image(), parts.node_id) {
         let config = parts.live_config.get();
         grow(parts, SCHEMAS_TOPIC, &config.offsets_topic);
         grow(parts, OFFSETS_TOPIC, &config.offsets_topic);
@@ -291,14 +293,6 @@ fn grow(parts: &Parts, topic: &'static str, wanted: &InternalTopic) {
         is_limited: true,
     };
     parts.controller.submit(command, Box::new(drop));
-}
-
-/// Whether this broker runs the cluster-wide background tasks, which the live broker with the
-/// lowest id does.
-fn runs_cluster_tasks(parts: &Parts) -> bool {
-    let image = parts.metadata.image();
-    let first = image.brokers.alive().next().map(|first| first.id);
-    first == Some(parts.node_id)
 }
 
 /// Returns the partitions whose preferred replica is in the ISR but is not the leader.

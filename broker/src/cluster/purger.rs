@@ -16,6 +16,7 @@ use ottla_replica::task::{Executor, Notifier, Task};
 
 use crate::broker::Broker;
 use crate::cluster::controller_handle::ControllerHandle;
+use crate::cluster::owner::owns_cluster_tasks;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The time that a purge gets to free its space, before the next topic is purged for space.
@@ -98,7 +99,7 @@ impl Task for Purger {
             self.purged_at = Some(now);
         }
         self.hidden = image.topics.hidden().map(|(topic, _)| topic.id).collect();
-        if image.brokers.alive().next().map(|first| first.id) == Some(self.node_id) {
+        if owns_cluster_tasks(&image, self.node_id) {
             let now_ms = self.clock.wall_ms();
             let due = image
                 .topics

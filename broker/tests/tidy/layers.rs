@@ -114,6 +114,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "replica/tier",
         &[
+            "ottla-service",
             "ottla-protocol",
             "ottla-storage",
             "ottla-controller",

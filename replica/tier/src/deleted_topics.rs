@@ -1,5 +1,5 @@
-//! Deletes the objects of tiered topics that have been purged. They have no leader, so the live
-//! broker with the lowest id does it.
+//! Deletes the objects of tiered topics that have been purged. They have no leader, so one of the
+//! brokers that can use the tier does it.
 //!
 //! Only a deletion that the metadata has recorded counts. A topic's index is deleted last, because
 //! it is the sign that the topic was tiered.

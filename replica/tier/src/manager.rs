@@ -6,10 +6,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ottla_controller::Service;
 use ottla_protocol::topic_name::hidden_id;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_replica::partition::{Partition, TierView};
 use ottla_replica::task::{Executor, Notifier, Task};
+use ottla_service::pick_owner;
 
 use crate::deleted_topics::Sightings;
 use crate::garbage::Trash;
@@ -116,9 +118,9 @@ impl ManagerTask {
     }
 
     fn clean_deleted_topics(&mut self, now: Instant) {
-        let image = self.tier.metadata.image();
-        let is_first = image.brokers.alive().map(|it| it.id).min() == Some(self.tier.node_id);
-        let is_wanted = is_first && is_due(self.next_cleaning, now);
+        let able = self.tier.metadata.image().able_brokers(Service::Tier);
+        let is_owner = pick_owner([], &able) == Some(self.tier.node_id);
+        let is_wanted = is_owner && is_due(self.next_cleaning, now);
         let Some(mut seen) = self.sightings.take_if(|_| is_wanted) else {
             return;
         };
