@@ -28,7 +28,7 @@ pub(crate) fn access(properties: &Properties) -> Outcome<Access> {
     Ok(Access {
         tls: tls.transpose()?,
         login: login(properties)?,
-        speaks_for: None,
+        ..Access::default()
     })
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ottla_broker::api;
 use ottla_broker::security::quotas::stamp::stamp;
-use ottla_client::cluster::topic_name;
+use ottla_client::cluster::{Access, ClientOptions, Cluster, topic_name};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -14,6 +14,8 @@ use ottla_protocol::messages::{
     self, CreateTopicsRequest, FetchRequest, MetadataRequest, Request, Response,
 };
 use ottla_testkit::dev::Broker;
+use ottla_testkit::http;
+use ottla_testkit::wait::until;
 use tempfile::TempDir;
 
 fn ottla(broker: &Broker, line: &str) {
@@ -26,6 +28,14 @@ fn limited(quota: &str) -> (Broker, TempDir) {
     let broker = Broker::start(folder.path());
     ottla(&broker, &format!("quota set {quota}"));
     (broker, folder)
+}
+
+/// Returns the sum of a metric over all label values.
+fn metric(broker: &Broker, name: &str) -> f64 {
+    let (_, page) = http::get(&broker.http, "/metrics").unwrap();
+    let lines = page.lines().filter(|line| line.starts_with(name));
+    let values = lines.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap());
+    values.sum()
 }
 
 fn connect(broker: &Broker) -> TcpStream {
@@ -141,6 +151,54 @@ fn connections_beyond_the_rate_of_their_address_are_closed() {
         .iter()
         .filter_map(|socket| call(socket, 12, &MetadataRequest::default()));
     assert!((11..90).contains(&served.count()));
+}
+
+#[test]
+fn default_quotas_limit_the_users_of_http_but_neither_the_archiver_nor_the_registry() {
+    let folder = tempfile::tempdir().unwrap();
+    let url = format!("ottla.archive.url={}/archive", folder.path().display());
+    let settings = [&*url, "ottla.archive.interval.ms=500"];
+    let broker = Broker::start_set(&folder.path().join("data"), &settings);
+    ottla(&broker, "quota set --each client-id consumer_byte_rate=1");
+    ottla(&broker, "topic create t --partitions 1");
+    for _ in 0..3 {
+        ottla(&broker, &format!("produce t {}", "x".repeat(1000)));
+    }
+    until(|| {
+        let is_archived = metric(&broker, "ottla_archive_copied_bytes_total") > 0.0
+            && metric(&broker, "ottla_archive_lag_records") == 0.0;
+        assert_eq!(metric(&broker, "ottla_throttled_total"), 0.0);
+        is_archived
+    });
+
+    ottla(&broker, "quota set --each client-id producer_byte_rate=1");
+    let post = |path: &str, json: &str| http::request(&broker.http, "POST", path, json).unwrap();
+    let schema = r#"{"schema": "\"string\""}"#;
+    until(|| post("/schema-registry/subjects/s/versions", schema).0 == 200);
+    assert_eq!(metric(&broker, "ottla_throttled_total"), 0.0);
+    let (status, body) = post("/produce/t", r#"{"value": "over the quota"}"#);
+    assert_eq!(status, 200, "{body}");
+    assert!(metric(&broker, "ottla_throttled_total") > 0.0);
+}
+
+#[test]
+fn connections_of_services_do_not_use_up_the_rate_of_their_address() {
+    let (broker, _folder) = limited("--each ip connection_creation_rate=1");
+    let options = ClientOptions {
+        bootstrap: vec![broker.address.clone()],
+        client_id: "service".to_owned(),
+        timeout: Duration::from_secs(60),
+        access: Access {
+            is_service: true,
+            ..Access::default()
+        },
+        log_notice: |_| {},
+    };
+    for _ in 0..100 {
+        let mut cluster = Cluster::connect(options.clone()).unwrap();
+        cluster.metadata(Some(&[]), false).unwrap();
+    }
+    assert_eq!(metric(&broker, "ottla_throttled_total"), 0.0);
 }
 
 fn check_stamps<R: Response + Default + std::fmt::Debug>() {

@@ -47,6 +47,9 @@ pub struct Access {
     pub login: Option<Login>,
     /// The user on whose behalf the requests are sent, if that is not the authenticated user.
     pub speaks_for: Option<Identity>,
+    /// Whether the client is a service inside a broker, which quotas do not limit. The broker
+    /// accepts this claim only from a client with a broker's rights.
+    pub is_service: bool,
 }
 
 /// A blocking connection to one broker, with optional TLS and SASL authentication.

@@ -22,7 +22,7 @@ use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_protocol::messages::{self as api, Request, Response, StrBytes};
 
 pub use crate::blocking::Access;
-pub use connection::Connection;
+pub use connection::{Connection, SERVICE_SOFTWARE};
 pub use groups::ListedGroup;
 
 use crate::error::{Error, ErrorKind, Outcome, Reason};

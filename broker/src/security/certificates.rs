@@ -117,17 +117,13 @@ impl Certificates {
         self.listeners.get(listener)?.configs.load().client.clone()
     }
 
-    /// The TLS configuration for connections to the inter-broker listener of any broker.
-    pub fn inter_broker_client(&self, config: &Config) -> Option<Arc<ClientConfig>> {
-        self.client(config.replication.listener.as_ref()?)
-    }
-
-    /// The TLS configuration and the login for a new connection to that listener.
+    /// The TLS configuration and the login for the inter-broker listener of any broker.
     pub fn inter_broker_access(&self, config: &Config) -> Access {
+        let listener = config.replication.listener.as_ref();
         Access {
-            tls: self.inter_broker_client(config),
+            tls: listener.and_then(|name| self.client(name)),
             login: config.sasl.between_brokers.clone(),
-            speaks_for: None,
+            ..Access::default()
         }
     }
 

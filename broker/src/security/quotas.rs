@@ -3,7 +3,7 @@
 //! As in Kafka, a request that exceeds a quota is still executed and answered immediately. The
 //! response carries the throttle time, and the connection is not read for that long
 //! (`quotas/throttle.rs`). Only topic mutations and new connections are ever rejected. Each broker
-//! tracks usage independently.
+//! tracks usage independently. Replication and the brokers' own services are exempt.
 
 mod mutations;
 pub mod stamp;
@@ -12,10 +12,14 @@ mod throttle;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use ottla_client::cluster::SERVICE_SOFTWARE;
+use ottla_security::acl::{CLUSTER, Operation, ResourceType};
 use ottla_security::quota::{Kind, Limit};
 
 use crate::broker::Broker;
+use crate::observe::clients::Client;
 use crate::request::context::RequestContext;
+use crate::security::authorize::would_allow;
 pub(crate) use throttle::{Meter, Throttle};
 
 /// A new connection that would have to wait longer than this is closed.
@@ -47,8 +51,23 @@ fn spend(broker: &Broker, limit: &Limit, amount: f64, now: Instant) -> Duration 
     }
 }
 
+/// Whether the client is a service of a broker. Any client can claim that, so it must also have a
+/// broker's rights at the time of the request. Without an authorizer every client has them, and
+/// could as well fetch as a follower or delete its quota.
+fn is_service(broker: &Broker, client: &Client) -> bool {
+    client.software().0 == SERVICE_SOFTWARE
+        && broker.config.replication.listener.as_ref() == Some(&client.listener)
+        && would_allow(
+            broker,
+            &client.identity(),
+            Operation::ClusterAction,
+            ResourceType::Cluster,
+            CLUSTER,
+        )
+}
+
 fn limit_of(ctx: &RequestContext<'_>, kind: Kind) -> Option<Limit> {
-    if !ctx.broker.metadata.has_quotas() {
+    if !ctx.broker.metadata.has_quotas() || is_service(ctx.broker, ctx.client) {
         return None;
     }
     let image = ctx.broker.metadata.image();
@@ -87,6 +106,14 @@ pub fn connection_wait(broker: &Broker, ip: IpAddr) -> Option<Duration> {
     Some(wait)
 }
 
+/// Takes back what [`connection_wait`] has charged, because a service has turned out to be the
+/// client.
+fn refund_connection(broker: &Broker, ip: IpAddr, now: Instant) {
+    if let Some(limit) = broker.metadata.image().quotas.of_address(ip) {
+        spend(broker, &limit, -1.0, now);
+    }
+}
+
 /// Charges work that did not come from a Kafka request to `request_percentage`, and returns the
 /// throttle time.
 pub fn pause_after(broker: &Broker, user: &str, client_id: &str, worked: Duration) -> Duration {
@@ -100,4 +127,46 @@ pub fn pause_after(broker: &Broker, user: &str, client_id: &str, worked: Duratio
         broker.metrics.throttled(limit.kind.key());
     }
     pause
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::net::SocketAddr;
+
+    use ottla_config::ListenerName;
+    use ottla_security::{Identity, Principal};
+
+    use super::*;
+    use crate::handlers::testing::TestBroker;
+
+    #[test]
+    fn only_a_client_with_the_rights_and_the_listener_of_brokers_can_claim_to_be_a_service() {
+        let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+        let test = TestBroker::with_config(&[
+            ("authorizer.class.name", authorizer),
+            ("super.users", "User:broker"),
+        ]);
+        let peer = SocketAddr::from(([127, 0, 0, 1], 1));
+        let user = |name: &str| Identity::new(Principal::user(name), peer.ip());
+        let client = |software: &str, listener: &ListenerName, name: &str| {
+            let client = Client::new(0, peer, listener.clone(), 0);
+            client.note_software(software, "1");
+            client.set_identity(user(name));
+            client
+        };
+        let inside = test.broker.config.replication.listener.as_ref().unwrap();
+        let outside = ListenerName::new("OUTSIDE");
+        let service = client(SERVICE_SOFTWARE, inside, "broker");
+        assert!(is_service(&test.broker, &service));
+        assert!(service.speak_for(user("ann")));
+        for other in [
+            service,
+            client(SERVICE_SOFTWARE, inside, "ann"),
+            client(SERVICE_SOFTWARE, &outside, "broker"),
+            client("ottla-cli", inside, "broker"),
+        ] {
+            assert!(!is_service(&test.broker, &other));
+        }
+    }
 }

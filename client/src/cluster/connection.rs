@@ -20,6 +20,10 @@ const SOFTWARE: Software = Software {
     version: env!("CARGO_PKG_VERSION"),
 };
 
+/// The software name with which a connection claims [`crate::blocking::Access::is_service`]. A
+/// broker of an earlier release only displays it.
+pub const SERVICE_SOFTWARE: &str = "ottla-service";
+
 pub struct Connection {
     client: Client,
     to: Remote,
@@ -49,7 +53,11 @@ impl Connection {
         };
         let opened = Client::open(address, &options.client_id, timeout, access);
         let mut client = opened.map_err(|error| to.fault("a login", error))?;
-        let learnt = client.learn_versions(SOFTWARE);
+        let mut software = SOFTWARE;
+        if access.is_service {
+            software.name = SERVICE_SOFTWARE;
+        }
+        let learnt = client.learn_versions(software);
         learnt.map_err(|error| to.fault("ApiVersions", error))?;
         Ok(Self { client, to })
     }

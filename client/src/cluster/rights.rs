@@ -36,6 +36,7 @@ impl ClientOptions {
             login,
             tls,
             speaks_for,
+            ..
         } = &self.access;
         let (who, user) = match login {
             _ if let Some(user) = speaks_for => (user.principal.to_string(), user.principal.name()),

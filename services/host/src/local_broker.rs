@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use ottla_broker::broker::Broker;
-use ottla_client::cluster::{ClientOptions, Cluster};
+use ottla_client::cluster::{Access, ClientOptions, Cluster};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_config::Config;
 
@@ -38,7 +38,8 @@ impl LocalBroker {
         self.broker.get()?.upgrade()
     }
 
-    /// Connects a service of this node to the cluster, with the broker's permissions.
+    /// Connects a service of this node to the cluster, with the broker's permissions and without
+    /// quotas.
     pub(crate) fn connect(&self, client_id: &str) -> Outcome<Cluster> {
         let access = self
             .get()
@@ -55,7 +56,10 @@ impl LocalBroker {
             bootstrap: vec![address.to_string()],
             client_id: client_id.to_owned(),
             timeout: TIMEOUT,
-            access,
+            access: Access {
+                is_service: true,
+                ..access
+            },
             log_notice: |remark| tracing::debug!("{remark}"),
         };
         Cluster::connect_inside(self.config.node_id, options)

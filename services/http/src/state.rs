@@ -156,19 +156,24 @@ impl Node {
         client_id: &str,
         timeout: Duration,
     ) -> Answer<Cluster> {
-        let kafka = self.kafka()?;
+        let access = Access {
+            speaks_for: user,
+            ..self.own_access()?
+        };
+        self.connect_with(access, client_id, timeout)
+    }
+
+    fn own_access(&self) -> Answer<Access> {
+        let broker = self.broker()?;
+        Ok(broker.certificates.inter_broker_access(&self.config))
+    }
+
+    fn connect_with(&self, access: Access, client_id: &str, timeout: Duration) -> Answer<Cluster> {
         let options = ClientOptions {
-            bootstrap: vec![kafka.to_string()],
+            bootstrap: vec![self.kafka()?.to_string()],
             client_id: client_id.to_owned(),
             timeout,
-            access: Access {
-                tls: self
-                    .broker()?
-                    .certificates
-                    .inter_broker_client(&self.config),
-                login: self.config.sasl.between_brokers.clone(),
-                speaks_for: user,
-            },
+            access,
             log_notice: |remark| tracing::debug!(target: LOGGER, "{remark}"),
         };
         Ok(Cluster::connect_inside(self.config.node_id, options)?)

@@ -15,8 +15,8 @@ use ottla_protocol::produce_view::PRODUCE_KEY;
 use ottla_security::quota::{Kind, Limit};
 
 use super::mutations::refused_from;
-use super::spend;
 use super::stamp::stamp;
+use super::{is_service, refund_connection, spend};
 use crate::api::{self, Caller};
 use crate::broker::Broker;
 use crate::request::reply::Answer;
@@ -30,6 +30,8 @@ pub(crate) struct Throttle {
     /// The request time quota to which work on this connection is charged. It is the quota of the
     /// user and client id of the last request.
     time: Option<Box<Limit>>,
+    /// Whether the connection no longer counts against the connection rate of its address.
+    is_refunded: bool,
 }
 
 /// The quota accounting that remains to be done when a request is answered.
@@ -67,6 +69,12 @@ impl Throttle {
         let (header, body_start) =
             RequestHeaderView::parse(frame, request_is_flexible(key, version)).ok()?;
         if is_exempt(key, version, &frame[body_start..]) {
+            return None;
+        }
+        if is_service(broker, client) {
+            if !std::mem::replace(&mut self.is_refunded, true) {
+                refund_connection(broker, client.peer.ip(), now);
+            }
             return None;
         }
         let image = broker.metadata.image();

@@ -1,10 +1,11 @@
 //! Embeds the registry in its node. The registry reads and writes its topic with the broker's own
-//! permissions, and answers the broker's schema lookups.
+//! permissions and without quotas, and answers the broker's schema lookups.
 
 use std::sync::{Arc, Weak};
 
 use ottla_broker::broker::Broker;
 use ottla_broker::services::schemas::Catalog;
+use ottla_client::cluster::Access;
 use ottla_client::error::{Error, ErrorKind, Reason};
 use ottla_protocol::schema_id::SchemaId;
 use ottla_registry::bodies::Level;
@@ -23,7 +24,13 @@ pub(super) fn registry_of(node: &Weak<Node>) -> Registry {
             let node = for_client
                 .upgrade()
                 .ok_or_else(|| away("the broker has stopped"))?;
-            let client = node.connect_as(None, CLIENT_ID, TIMEOUT);
+            let client = node.own_access().and_then(|access| {
+                let access = Access {
+                    is_service: true,
+                    ..access
+                };
+                node.connect_with(access, CLIENT_ID, TIMEOUT)
+            });
             client.map_err(|problem| away(&problem.detail))
         }),
         topic_id: Box::new(move || {
