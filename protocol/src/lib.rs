@@ -16,6 +16,7 @@ pub mod api;
 pub mod append_times;
 pub mod batch;
 pub mod consumer_protocol;
+pub mod continuity;
 pub mod disk_usage;
 pub mod error;
 pub mod fetch_view;
