@@ -19,6 +19,7 @@
 )]
 
 mod admin;
+mod blocking;
 pub mod clock;
 pub mod cluster;
 mod consumer;
