@@ -232,8 +232,10 @@ impl Broker {
             seed: chance.random(),
         });
         let controller = Arc::clone(&seams.controller);
+        let copies = Board::default();
         let tier = Tier::new(
             &replicas,
+            copies.clone(),
             seams.services.tier_store.clone(),
             Box::new(move |command, done| controller.submit(command, done)),
             seams.seed.rotate_left(16),
@@ -305,7 +307,7 @@ impl Broker {
             producer_ids,
             states: Arc::new(states),
             tier,
-            copies: Board::default(),
+            copies,
             balancer_obstacles: Arc::default(),
             coordinators,
             inter_broker,

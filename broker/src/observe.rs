@@ -3,6 +3,7 @@
 
 pub(crate) mod changes;
 pub mod clients;
+pub mod copies;
 pub mod groups;
 pub mod leaders;
 pub mod log_rate_limiter;

@@ -214,7 +214,11 @@ fn the_upload_lag_grows_while_the_store_hangs() -> Result<()> {
     ensure!(row["upload_lag_ms"].as_i64() >= Some(2000), "{row}");
     let lag_bytes = row["upload_lag_bytes"].as_i64();
     ensure!(lag_bytes >= Some(RECORDS * VALUE_BYTES), "{row}");
-    let words = ["tier_upload_stalled", "t-0 for ", "tier_store_failing"];
+    let words = [
+        "tier_upload_stalled",
+        "t-0: copying to the tier is overdue",
+        "tier_store_failing",
+    ];
     eventually(|| says(&broker, "cluster health", 8, &words))?;
 
     proxy.plan().always = None;

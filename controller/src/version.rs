@@ -55,6 +55,8 @@ impl Level {
     /// From this level on, the metadata records which brokers can use the archive, the tables and
     /// the remote tier.
     pub const SERVICES: Level = Level(2);
+    /// From this level on, the metadata has the losses of copies that an operator has acknowledged.
+    pub const ACKNOWLEDGED_LOSSES: Level = Level(2);
     /// The highest level that this release supports.
     pub const NEWEST: Level = Level(2);
 

@@ -4,6 +4,8 @@
 //! [`Problem`]s of the kinds in this file. Reports travel as JSON in tagged fields. Apache Kafka
 //! and earlier releases ignore those fields, so they need no feature level.
 
+pub mod losses;
+
 use serde::{Deserialize, Serialize};
 
 /// The maximum number of affected items that a problem lists by name.
@@ -223,6 +225,10 @@ kinds! {
         "1 topic has ottla.table, but this broker writes no tables"
         | "{count} topics have ottla.table, but this broker writes no tables"
         "set ottla.table.url on every broker, and restart them";
+    TIER_FAILING "tier_failing" Degraded
+        "The tier of 1 partition cannot be maintained"
+        | "The tiers of {count} partitions cannot be maintained"
+        "remove the named cause; until then the records stay on the local disks";
     TIER_STORE_FAILING "tier_store_failing" Degraded
         "The object store fails for 1 tiered partition"
         | "The object store fails for {count} tiered partitions"
@@ -238,6 +244,19 @@ kinds! {
         | "{count} objects of tiered partitions are damaged or missing"
         "put the named objects back into the store, or give up their records and all older ones \
          with `ottla topic trim`";
+    TIER_MISSED_RECORDS "tier_missed_records" Degraded
+        "The tier has missed records of 1 partition"
+        | "The tier has missed records of {count} partitions"
+        "the leader lacks these records too: let a replica lead that has them, give them and all \
+         older ones up with `ottla topic trim`, or run `ottla cluster acknowledge-losses`";
+    STORE_NOT_CONFIGURED "store_not_configured" Remark
+        "This broker lacks a store that other brokers have"
+        "give this broker the same keys for the archive, tables and tiered storage as the others, \
+         and restart it";
+    LOSSES_ACKNOWLEDGED "losses_acknowledged" Remark
+        "A copy of 1 partition lacks records, which an operator has acknowledged"
+        | "Copies of {count} partitions lack records, which an operator has acknowledged"
+        "nothing needs to be done; a further loss is a problem again";
 }
 
 kinds! {
@@ -383,6 +402,9 @@ pub struct Report {
     /// The number of topics that the requesting user may not describe, including deleted topics
     /// that are still kept. Metadata responses omit them.
     pub hidden_topics: usize,
+    /// The losses behind the problems, in full. A client merges those of all brokers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub losses: Vec<losses::MissedRecords>,
 }
 
 /// A folder with a log that belongs to no replica of its broker.

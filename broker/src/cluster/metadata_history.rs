@@ -14,6 +14,7 @@ use ottla_replica::purgatory::Waiter;
 use ottla_state::cluster::{self, HistoryError, HistoryResult, PastCluster, Resource, When};
 use parking_lot::Mutex;
 
+use crate::observe::copies::acknowledgements::acknowledgement_name;
 use crate::observe::telemetry::subscription_name;
 use crate::request::context::RequestContext;
 use crate::request::reply::Reply;
@@ -94,6 +95,7 @@ fn describe(image: &MetadataImage, time_ms: i64) -> PastCluster {
     let others = others.filter(|other| !matches!(other, ConfigResource::Topic(_)));
     // Omit links, because their configuration contains passwords.
     let others = others.filter(|other| crate::services::links::link_name(other).is_none());
+    let others = others.filter(|other| acknowledgement_name(other).is_none());
     let others = others.map(|other| resource(image, other));
     let resources = topics.chain(others).collect();
     PastCluster { time_ms, resources }

@@ -5,6 +5,7 @@ pub mod describe_configs;
 mod links;
 pub mod list_config_resources;
 pub(crate) mod loggers;
+mod losses;
 pub(crate) mod resource;
 mod schemas_topic;
 pub(super) mod tiering;

@@ -33,7 +33,7 @@ pub fn problems(broker: &Broker) -> Vec<Problem> {
     own.extend(of_log_dirs(broker, now));
     own.extend(of_replicas(broker, now));
     own.extend(blocked_dead_letters(broker));
-    own.extend(super::tier::problems(broker, now));
+    own.extend(super::copies::problems(broker, &image, now));
     own.extend(super::tables::problems(broker, &image));
     own.extend(voters_differ(broker, &quorum));
     own.extend(starved_moves(broker, &image, now));

@@ -1,4 +1,4 @@
-//! Samples tiered storage, and lists its problems. Nothing here waits for the store.
+//! Samples tiered storage. Nothing here waits for the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -6,16 +6,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use ottla_metrics::TierSample;
-use ottla_protocol::health::{self, Problem};
 use ottla_protocol::tiering::TieredReplica;
 use ottla_replica::partition::Partition;
 use ottla_replica::partition::map::HostedTopic;
+use ottla_service::CopyKind;
 use ottla_tier::{PartitionId, TierError};
 
 use crate::broker::Broker;
 
-/// An upload counts as stalled after this many rounds and the timeout of a request.
-const STALL_ROUNDS: u32 = 10;
 /// A producer is told of an upload that has taken this long.
 const SLOW_UPLOAD: Duration = Duration::from_secs(5);
 const DAMAGE_NAMED_MAX: usize = 10;
@@ -27,7 +25,7 @@ pub(super) fn sample(broker: &Broker) -> TierSample {
         copied_bytes: counters.copied_bytes.load(Relaxed),
         downloaded_bytes: counters.downloaded_bytes.load(Relaxed),
         deleted_objects: counters.deleted_objects.load(Relaxed),
-        failures: counters.failures.load(Relaxed),
+        failures: broker.copies.failures(CopyKind::Tier),
         memory_bytes: broker.tier.memory_bytes(),
         cache_bytes: broker.tier.cache_bytes(),
     }
@@ -90,37 +88,6 @@ fn replica(broker: &Broker, partition: &Partition, now: Instant) -> Option<Tiere
 fn hosted(broker: &Broker, (id, _): PartitionId) -> Option<Arc<HostedTopic>> {
     let topic = broker.replicas.partitions.topic_by_id(id);
     topic.filter(|topic| !topic.is_hidden())
-}
-
-pub(super) fn problems(broker: &Broker, now: Instant) -> impl Iterator<Item = Problem> {
-    let name = |of: PartitionId| Some(format!("{}-{}", hosted(broker, of)?.name, of.1));
-    let mut failing = BTreeMap::new();
-    let mut damaged = BTreeSet::new();
-    let mut obstacles = BTreeMap::new();
-    for problem in broker.tier.status.problems() {
-        let Some(name) = name(problem.partition) else {
-            continue;
-        };
-        let text = format!("{name}: {}", problem.error);
-        match problem.error {
-            TierError::Store(_) => drop(failing.entry(name).or_insert(text)),
-            TierError::Damaged(_) => drop(damaged.insert(text)),
-            error => drop(obstacles.insert(problem.partition, format!(": {error}"))),
-        }
-    }
-    let config = broker.live_config();
-    let least = config.tier.task_interval * STALL_ROUNDS + config.tier.request_timeout;
-    let stalls = broker.tier.status.waiting().into_iter().filter_map(|of| {
-        let stalled = Some(broker.tier.status.stalled_for(of, now)).filter(|it| *it >= least)?;
-        let why = obstacles.get(&of).map_or("", String::as_str);
-        Some(format!("{} for {} s{why}", name(of)?, stalled.as_secs()))
-    });
-    let found = [
-        health::TIER_STORE_FAILING.of(failing.into_values()),
-        health::TIER_UPLOAD_STALLED.of(stalls),
-        health::TIER_OBJECTS_DAMAGED.of(damaged),
-    ];
-    found.into_iter().flatten()
 }
 
 /// Returns why tiered replicas on the disk of `partition` keep segments that they should release.

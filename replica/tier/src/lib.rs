@@ -41,6 +41,7 @@ use ottla_replica::metadata::MetadataCache;
 use ottla_replica::partition::map::PartitionMap;
 use ottla_replica::retention::Retention;
 use ottla_replica::throttle::Budget;
+use ottla_service::Board;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -90,6 +91,7 @@ pub struct Tier {
 impl Tier {
     pub fn new(
         replicas: &ReplicaManager,
+        board: Board,
         store: Option<Arc<dyn ObjectStore>>,
         submit: Submit,
         seed: u64,
@@ -112,7 +114,7 @@ impl Tier {
             copy_quota: Budget::default(),
             fetch_quota: Budget::default(),
             rng: Mutex::new(StdRng::seed_from_u64(seed)),
-            status: Status::default(),
+            status: Status::new(board, Arc::clone(&replicas.partitions)),
         })
     }
 

@@ -26,6 +26,8 @@ const URGENT_INTERVAL: Duration = Duration::from_secs(1);
 /// The intervals of sweeps and of the search for deleted topics, in rounds.
 const SWEEP_ROUNDS: u32 = 1_000;
 const DELETED_TOPICS_ROUNDS: u32 = 10;
+/// An upload counts as stalled after this many rounds and the timeout of a request.
+const STALL_ROUNDS: u32 = 10;
 /// A sweep pauses while a partition has this many objects waiting for deletion.
 const TRASH_MAX: usize = 10_000;
 
@@ -206,7 +208,10 @@ impl Tier {
         let left_bytes = view.uncopied.about_bytes;
         let due_to = Leader::next_copy(view, from, left_bytes, sealed_to, object_bytes);
         let due_to = due_to.filter(|_| view.is_leader && is_active);
-        self.status.note_due(partition.key(), from, due_to, now);
+        let config = self.config();
+        let stall_max = config.tier.task_interval * STALL_ROUNDS + config.tier.request_timeout;
+        let due = due_to.map(|due_to| from..due_to);
+        self.status.note_due(partition.key(), due, stall_max, now);
         sealed_to
     }
 
@@ -246,6 +251,7 @@ impl Tier {
         let now = self.clock.now();
         self.status
             .note(partition.key(), Activity::Checking, None, now);
+        self.status.note_gaps(partition, &[]);
         match self
             .release(partition, &view.state.unwrap_or_default())
             .await?
@@ -335,14 +341,14 @@ impl Tier {
             return Err(lack.error);
         }
         let has_more = expired? | copied?;
-        let is_sweeping = self.sweep_if_due(partition.key(), leader, upkeep).await?;
+        let is_sweeping = self.sweep_if_due(partition, leader, upkeep).await?;
         merged.map(|()| has_more || is_sweeping)
     }
 
     /// Sweeps one page if a sweep is due. Returns true if the sweep has more pages.
     async fn sweep_if_due(
         &self,
-        of: PartitionId,
+        partition: &Partition,
         leader: &mut Leader<'_>,
         upkeep: &mut Upkeep,
     ) -> Result<bool, TierError> {
@@ -362,12 +368,14 @@ impl Tier {
             return Ok(true);
         }
         let now = self.clock.now();
+        let loss = sweep.loss.as_ref();
         self.status
-            .note(of, Activity::Checking, sweep.loss.as_ref(), now);
-        // After a loss, sweep again soon, so that the problem clears once the object is back.
-        let rounds = match sweep.loss {
-            Some(_) => DELETED_TOPICS_ROUNDS,
-            None => SWEEP_ROUNDS,
+            .note(partition.key(), Activity::Checking, loss, now);
+        self.status.note_gaps(partition, &sweep.gaps);
+        // After a loss, sweep again soon, so that the problem clears once it has been repaired.
+        let rounds = match loss.is_some() || !sweep.gaps.is_empty() {
+            true => DELETED_TOPICS_ROUNDS,
+            false => SWEEP_ROUNDS,
         };
         upkeep.next_sweep = Some(now + self.config().tier.task_interval * rounds);
         upkeep.sweep = None;

@@ -1,16 +1,23 @@
-//! The counters and the current problems of tiered storage, for metrics and health checks. Nothing
-//! here waits for the store, so the figures keep moving while it hangs.
+//! The counters and the current problems of tiered storage. Each problem is on the broker's board
+//! for as long as it is kept here. Nothing here waits for the store, so the figures keep moving
+//! while it hangs.
 
 mod backlog;
 mod damage;
 mod reads;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+use ottla_protocol::health;
 use ottla_protocol::tiering::TierReads;
 use ottla_protocol::types::Offset;
+use ottla_replica::partition::Partition;
+use ottla_replica::partition::map::PartitionMap;
+use ottla_service::{Board, CopyKind, Failure, FailureKind, Loss, Reporter};
 use parking_lot::Mutex;
 
 use crate::{PartitionId, Tier, TierError};
@@ -19,15 +26,12 @@ use damage::Damage;
 pub(crate) use damage::Suspect;
 use reads::Reads;
 
-const LOG_INTERVAL: Duration = Duration::from_secs(60);
-
 #[derive(Debug, Default)]
 pub struct Counters {
     /// The size of the objects that this broker has written.
     pub copied_bytes: AtomicU64,
     pub downloaded_bytes: AtomicU64,
     pub deleted_objects: AtomicU64,
-    pub failures: AtomicU64,
 }
 
 impl Counters {
@@ -46,6 +50,16 @@ pub(crate) enum Activity {
     Reading,
 }
 
+impl Activity {
+    fn duty(self) -> &'static str {
+        match self {
+            Activity::Maintaining => "maintaining the tier",
+            Activity::Checking => "checking the tier",
+            Activity::Reading => "reading from the tier",
+        }
+    }
+}
+
 /// A failure that has not cleared.
 #[derive(Clone, Debug)]
 pub struct Problem {
@@ -53,25 +67,63 @@ pub struct Problem {
     pub error: TierError,
 }
 
-#[derive(Default)]
+/// The last error of an activity that has not succeeded since.
+struct LastError {
+    error: TierError,
+    at: Instant,
+    reporter: Reporter,
+}
+
 pub struct Status {
     pub counters: Counters,
-    /// The last error of each activity that has not succeeded since, and its time.
-    failures: Mutex<BTreeMap<(PartitionId, Activity), (TierError, Instant)>>,
+    board: Board,
+    partitions: Arc<PartitionMap>,
+    failures: Mutex<BTreeMap<(PartitionId, Activity), LastError>>,
     /// The key has the checksum in the object's name.
     damage: Mutex<BTreeMap<(PartitionId, u64), Damage>>,
-    /// When a failure of the store was last logged. Such a failure affects all partitions at once.
-    store_logged_at: Mutex<Option<Instant>>,
-    backlogs: Mutex<BTreeMap<PartitionId, Backlog>>,
+    backlogs: Mutex<BTreeMap<PartitionId, (Backlog, Reporter)>>,
+    /// The partitions in which the last sweep has found gaps.
+    gaps: Mutex<BTreeMap<PartitionId, Reporter>>,
     reads: Mutex<BTreeMap<PartitionId, Reads>>,
 }
 
-fn log((topic_id, partition): PartitionId, error: &TierError) {
-    tracing::error!(%topic_id, partition, "tiered storage has failed: {error}");
+fn failure(error: &TierError) -> Failure {
+    let (kind, problem) = match error {
+        TierError::Store(_) => (FailureKind::Store, health::TIER_STORE_FAILING),
+        TierError::Damaged(_) => (FailureKind::Permanent, health::TIER_OBJECTS_DAMAGED),
+        _ => (FailureKind::Transient, health::TIER_FAILING),
+    };
+    Failure {
+        kind,
+        id: problem.id,
+        cause: error.to_string(),
+        hint: None,
+    }
 }
 
 impl Status {
-    /// Records the outcome of an activity. A new problem is logged.
+    pub(crate) fn new(board: Board, partitions: Arc<PartitionMap>) -> Status {
+        Status {
+            counters: Counters::default(),
+            board,
+            partitions,
+            failures: Mutex::default(),
+            damage: Mutex::default(),
+            backlogs: Mutex::default(),
+            gaps: Mutex::default(),
+            reads: Mutex::default(),
+        }
+    }
+
+    fn reporter(&self, (topic_id, index): PartitionId, duty: &'static str) -> Reporter {
+        let name = match self.partitions.topic_by_id(topic_id) {
+            Some(topic) => format!("{}-{index}", topic.name),
+            None => format!("{topic_id}-{index}"),
+        };
+        self.board.reporter(CopyKind::Tier, duty, &name)
+    }
+
+    /// Records the outcome of an activity.
     pub(crate) fn note(
         &self,
         partition: PartitionId,
@@ -79,27 +131,41 @@ impl Status {
         error: Option<&TierError>,
         now: Instant,
     ) {
-        let key = (partition, activity);
-        let error = match error {
-            None => return drop(self.failures.lock().remove(&key)),
-            Some(TierError::Superseded(why)) => {
-                return tracing::debug!(?partition, %why, "the work on a tier was interrupted");
-            }
-            Some(error) => error,
-        };
-        self.counters.failures.fetch_add(1, Relaxed);
-        let known = self.failures.lock().insert(key, (error.clone(), now));
-        let should_log = match error {
-            TierError::Store(_) => {
-                let mut logged_at = self.store_logged_at.lock();
-                let is_due = logged_at.is_none_or(|at| now >= at + LOG_INTERVAL);
-                is_due && logged_at.insert(now) == &now
-            }
-            _ => known.is_none_or(|(known, _)| known != *error),
-        };
-        if should_log {
-            log(partition, error);
+        if let Some(TierError::Superseded(why)) = error {
+            return tracing::debug!(?partition, %why, "the work on a tier was interrupted");
         }
+        let key = (partition, activity);
+        let mut failures = self.failures.lock();
+        let known = failures.remove(&key).map(|last| last.reporter);
+        let Some(error) = error.cloned() else {
+            return known.iter().for_each(Reporter::succeeded);
+        };
+        let reporter = known.unwrap_or_else(|| self.reporter(partition, activity.duty()));
+        reporter.failed(failure(&error), now);
+        let last = LastError {
+            error,
+            at: now,
+            reporter,
+        };
+        failures.insert(key, last);
+    }
+
+    /// Replaces the offsets of a partition's log that neither the tier nor the leader's disk has.
+    pub(crate) fn note_gaps(&self, partition: &Partition, gaps: &[Range<i64>]) {
+        let of = partition.key();
+        let mut all = self.gaps.lock();
+        if gaps.is_empty() {
+            return drop(all.remove(&of));
+        }
+        let losses = gaps.iter().map(|offsets| Loss {
+            topic: Arc::clone(&partition.topic),
+            topic_id: of.0,
+            partition: of.1,
+            offsets: offsets.clone(),
+        });
+        let reporter = all.entry(of);
+        let reporter = reporter.or_insert_with(|| self.reporter(of, Activity::Checking.duty()));
+        reporter.set_losses(losses.collect());
     }
 
     /// Returns the problems. Several may have the same error.
@@ -109,8 +175,8 @@ impl Status {
             error: error.clone(),
         };
         let mut all = Vec::new();
-        for ((of, _), (error, _)) in self.failures.lock().iter() {
-            all.push(problem(*of, error));
+        for ((of, _), last) in self.failures.lock().iter() {
+            all.push(problem(*of, &last.error));
         }
         for ((of, _), damage) in self.damage.lock().iter() {
             all.push(problem(*of, &damage.error));
@@ -118,34 +184,33 @@ impl Status {
         all
     }
 
-    /// Records that a partition's records below `from` are copied, and that those below `due_to`
-    /// are due. It is `None` if nothing is due, or if this broker is not the leader.
+    /// Records the offsets that are due for copying. They are `None` if there are none, or if this
+    /// broker is not the leader. The copying is overdue after `stall_max` without progress.
     pub(crate) fn note_due(
         &self,
         partition: PartitionId,
-        from: Offset,
-        due_to: Option<Offset>,
+        due: Option<Range<Offset>>,
+        stall_max: Duration,
         now: Instant,
     ) {
         let mut backlogs = self.backlogs.lock();
-        let Some(due_to) = due_to else {
+        let Some(due) = due else {
             return drop(backlogs.remove(&partition));
         };
-        let backlog = backlogs.entry(partition);
-        let backlog = backlog.or_insert_with(|| Backlog::new(from, now));
-        backlog.note(from..due_to, now);
+        let (backlog, reporter) = backlogs.entry(partition).or_insert_with(|| {
+            let reporter = self.reporter(partition, "copying to the tier");
+            (Backlog::new(due.start, now), reporter)
+        });
+        backlog.note(due, now);
+        let stalled_since = now - backlog.stalled_for(now);
+        reporter.set_deadline(stalled_since.checked_add(stall_max));
     }
 
     /// Returns how long the record at `from`, the first one that the tier lacks, has been due.
     pub fn upload_lag(&self, partition: PartitionId, from: Offset, now: Instant) -> Duration {
         let backlogs = self.backlogs.lock();
-        let since = backlogs.get(&partition).and_then(|it| it.due_since(from));
+        let since = backlogs.get(&partition).and_then(|it| it.0.due_since(from));
         since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since))
-    }
-
-    /// Returns the partitions that this broker leads and that have records due for copying.
-    pub fn waiting(&self) -> Vec<PartitionId> {
-        self.backlogs.lock().keys().copied().collect()
     }
 
     /// Returns for how long the partition has had records that are due for copying, without any
@@ -153,7 +218,7 @@ impl Status {
     pub fn stalled_for(&self, partition: PartitionId, now: Instant) -> Duration {
         let backlogs = self.backlogs.lock();
         let backlog = backlogs.get(&partition);
-        backlog.map_or(Duration::ZERO, |it| it.stalled_for(now))
+        backlog.map_or(Duration::ZERO, |it| it.0.stalled_for(now))
     }
 
     /// Returns why one of the partitions that `matches` accepts cannot release its segments. A wait
@@ -164,12 +229,12 @@ impl Status {
         least: Duration,
         now: Instant,
     ) -> Option<String> {
-        let failure = self.failures.lock().iter().find_map(|(key, (error, _))| {
-            (key.1 == Activity::Maintaining && matches(key.0)).then(|| error.to_string())
+        let failure = self.failures.lock().iter().find_map(|(key, last)| {
+            (key.1 == Activity::Maintaining && matches(key.0)).then(|| last.error.to_string())
         });
         failure.or_else(|| {
             let backlogs = self.backlogs.lock();
-            let mut all = backlogs.iter().map(|(of, it)| (*of, it.stalled_for(now)));
+            let mut all = backlogs.iter().map(|(of, it)| (*of, it.0.stalled_for(now)));
             let (_, stalled) = all.find(|(of, stalled)| *stalled >= least && matches(*of))?;
             let seconds = stalled.as_secs();
             Some(format!("no upload has completed for {seconds} s"))
@@ -214,11 +279,12 @@ impl Tier {
         };
         // The next attempt on a store that hangs fails only after the timeout.
         let kept = config.tier.request_timeout + config.tier.task_interval;
-        status.failures.lock().retain(|(of, activity), (_, at)| {
-            is_tiered(of) && (*activity != Activity::Reading || now < *at + kept)
+        status.failures.lock().retain(|(of, activity), last| {
+            is_tiered(of) && (*activity != Activity::Reading || now < last.at + kept)
         });
         status.damage.lock().retain(|(of, _), _| is_tiered(of));
         status.backlogs.lock().retain(|of, _| is_tiered(of));
+        status.gaps.lock().retain(|of, _| is_tiered(of));
         status.reads.lock().retain(|of, _| is_tiered(of));
     }
 }

@@ -21,7 +21,7 @@ use crate::handlers::wire::{
     ALL_CLUSTER_OPERATIONS, address, authorized_operations, broker_id, text,
 };
 use crate::observe::problems::problems;
-use crate::observe::tier;
+use crate::observe::{copies, tier};
 use crate::request::context::RequestContext;
 use crate::request::reply::Reply;
 use crate::security::authorize::{hidden_topics, would_allow};
@@ -151,6 +151,7 @@ fn report(ctx: &RequestContext<'_>) -> Report {
         node_id: broker.node_id.0,
         problems: problems(broker),
         hidden_topics: hidden_topics(broker, &ctx.client.identity()),
+        losses: copies::missed_records(broker),
     }
 }
 

@@ -27,7 +27,7 @@ use crate::errors::Failure;
 use crate::handlers::configs::links;
 use crate::handlers::configs::loggers::{self, LoggerChange};
 use crate::handlers::configs::resource::Resource;
-use crate::handlers::configs::{schemas_topic, tiering};
+use crate::handlers::configs::{losses, schemas_topic, tiering};
 use crate::handlers::wire::{ItemResults, code_and_message, failure_of, owned, result_for};
 use crate::observe::telemetry::subscription_name;
 use crate::request::context::RequestContext;
@@ -129,6 +129,10 @@ fn incremental_change(
             let image = configs.metadata.image();
             return links::change(&image, &name, changes).map(Wanted::Replicated);
         }
+        Resource::Losses(_) => {
+            let message = "losses can be acknowledged only with AlterConfigs";
+            return Err(Failure::invalid_request(message));
+        }
         Resource::Loggers => return loggers::changes(changes).map(Wanted::Loggers),
     };
     let mut wanted = Vec::with_capacity(changes.len());
@@ -227,6 +231,10 @@ fn replacement(
         Resource::Link(name) => {
             let image = configs.metadata.image();
             return links::create_or_delete(&image, &name, wanted).map(Wanted::Replicated);
+        }
+        Resource::Losses(name) => {
+            let image = configs.metadata.image();
+            return losses::replace(&image, &name, wanted).map(Wanted::Replicated);
         }
         Resource::Loggers => {
             let message = "log levels can be changed only with IncrementalAlterConfigs";

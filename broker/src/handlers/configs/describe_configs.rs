@@ -18,7 +18,7 @@ use ottla_protocol::types::BrokerId;
 use crate::broker::Configs;
 use crate::errors::Failure;
 use crate::handlers::configs::resource::Resource;
-use crate::handlers::configs::{links, loggers};
+use crate::handlers::configs::{links, loggers, losses};
 use crate::handlers::wire::text;
 use crate::observe::telemetry::subscription_name;
 use crate::request::context::RequestContext;
@@ -55,6 +55,7 @@ fn rows(
         Resource::Replicated(resource) => entries(configs, image, resource)?,
         Resource::Loggers => loggers::entries(),
         Resource::Link(name) => return Ok(links::rows(configs, image, &name)),
+        Resource::Losses(name) => return Ok(losses::rows(image, &name)),
     };
     let rows = wanted(entries, resource).map(|entry| row(entry, request));
     Ok(rows.collect())

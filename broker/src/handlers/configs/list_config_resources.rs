@@ -8,12 +8,11 @@ use ottla_protocol::messages::list_config_resources_response::ConfigResource;
 use ottla_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 
 use crate::broker::Configs;
-use crate::handlers::configs::resource::ResourceType;
+use crate::handlers::configs::resource::{ResourceType, is_reserved};
 use crate::handlers::wire::text;
 use crate::observe::telemetry::subscription_name;
 use crate::request::context::RequestContext;
 use crate::request::reply::Reply;
-use crate::services::links::link_name;
 
 /// The first version in which the client lists resource types. An empty list means all types.
 const TYPES_FROM: i16 = 1;
@@ -64,8 +63,7 @@ fn list(image: &MetadataImage, kind: ResourceType) -> Vec<ConfigResource> {
             let groups = image
                 .configs
                 .resources()
-                .filter(|configured| subscription_name(configured).is_none())
-                .filter(|configured| link_name(configured).is_none())
+                .filter(|configured| !is_reserved(configured))
                 .filter_map(|configured| match configured {
                     OurResource::Group(name) => Some(resource(name)),
                     _ => None,

@@ -6,6 +6,7 @@ use ottla_protocol::types::BrokerId;
 
 use crate::errors::Failure;
 use crate::handlers::wire::owned;
+use crate::observe::copies::acknowledgements::acknowledgement_name;
 use crate::observe::telemetry;
 use crate::services::links::link_name;
 
@@ -42,6 +43,8 @@ pub(super) enum Resource {
     Loggers,
     /// A cluster link. It is stored in the cluster metadata but has its own validation rules.
     Link(String),
+    /// The acknowledged losses of one copy of a partition.
+    Losses(String),
 }
 
 impl Resource {
@@ -49,6 +52,9 @@ impl Resource {
         let invalid = |message: String| Err(Failure::invalid_request(message));
         if number == ottla_protocol::link::RESOURCE_TYPE {
             return Ok(Resource::Link(name.to_owned()));
+        }
+        if number == ottla_protocol::health::losses::RESOURCE_TYPE {
+            return Ok(Resource::Losses(name.to_owned()));
         }
         let Some(kind) = ResourceType::from_wire(number) else {
             return invalid(format!("unknown config resource type {number}"));
@@ -78,18 +84,24 @@ impl Resource {
             ResourceType::Group if name.is_empty() => {
                 invalid("the name of a group must not be empty".to_owned())
             }
-            ResourceType::Group => {
-                let group = ConfigResource::Group(owned(name));
-                match telemetry::subscription_name(&group).or_else(|| link_name(&group)) {
-                    Some(_) => invalid(
-                        "this group name is reserved for internal use; choose another name"
-                            .to_owned(),
-                    ),
-                    None => Ok(Resource::Replicated(group)),
-                }
-            }
+            ResourceType::Group => match ConfigResource::Group(owned(name)) {
+                group if is_reserved(&group) => invalid(
+                    "this group name is reserved for internal use; choose another name".to_owned(),
+                ),
+                group => Ok(Resource::Replicated(group)),
+            },
         }
     }
+}
+
+/// Whether the config of a group stores a resource of another type.
+pub(super) fn is_reserved(group: &ConfigResource) -> bool {
+    let names = [
+        telemetry::subscription_name(group),
+        link_name(group),
+        acknowledgement_name(group),
+    ];
+    names.iter().any(Option::is_some)
 }
 
 fn broker_id(name: &str) -> Result<BrokerId, Failure> {

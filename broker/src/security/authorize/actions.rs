@@ -6,7 +6,7 @@
 use std::fmt::Display;
 
 use ottla_controller::command::NodeChange;
-use ottla_protocol::health::StrayFolder;
+use ottla_protocol::health::{StrayFolder, losses};
 use ottla_protocol::messages as api;
 use ottla_protocol::private_tags as tags;
 use ottla_protocol::types::BrokerId;
@@ -160,6 +160,7 @@ pub(super) fn config<'a>(
         Some(ResourceType::BrokerLogger) => "the loggers of broker",
         Some(ResourceType::ClientMetrics) => "metrics subscription",
         None if resource_type == ottla_protocol::link::RESOURCE_TYPE => "link",
+        None if resource_type == losses::RESOURCE_TYPE => "acknowledged losses",
         None => "unknown resource",
     };
     let name = if name.is_empty() {

@@ -1,5 +1,6 @@
 //! Compares the store with the index, one page of a listing at a time. It finds the objects that
-//! crashes and failed attempts have left, and the objects that have gone missing.
+//! crashes and failed attempts have left, the objects that have gone missing, and the offsets that
+//! never got an object.
 //!
 //! The listing precedes a commit. If the commit succeeds, this broker was the only writer while it
 //! listed, and no earlier attempt can still be committed. So no index will ever list the objects
@@ -16,7 +17,7 @@ use super::Leader;
 use super::copy::unlisted;
 use crate::TierError;
 use crate::garbage::Garbage;
-use crate::index::Root;
+use crate::index::{Entry, Root};
 use crate::release::{Lack, flaw};
 
 const PAGE_NAMES: usize = 1_000;
@@ -28,6 +29,9 @@ pub(crate) struct Sweep {
     cursor: Option<String>,
     /// The first object that is missing and could not be copied again.
     pub(crate) loss: Option<TierError>,
+    /// The offsets that the leader has released although the index lacks them. A recovery of the
+    /// metadata quorum leaves such a gap if the store no longer has the newer index.
+    pub(crate) gaps: Vec<Range<i64>>,
 }
 
 impl Leader<'_> {
@@ -57,10 +61,14 @@ impl Leader<'_> {
         let names = Vec::from_iter(texts.iter().filter_map(|text| Name::parse(text)));
         let stored = BTreeSet::from_iter(texts);
         let offsets = offsets_of_page(&cursor, &names, last.as_deref());
-        let entries = tier.entries(of, &root, offsets, usize::MAX);
+        let start = root.start.max(self.view.marks.log_start_offset.0);
+        let released = offsets.start.max(start)..offsets.end.min(self.view.local_start.0);
+        let entries = tier.entries(of, &root, offsets, usize::MAX).await?;
+        let indexed = entries.iter().map(Entry::offsets);
+        sweep.gaps.extend(gaps(released, indexed));
         let mut lacks = Vec::new();
         let mut listed = BTreeSet::new();
-        for entry in entries.await? {
+        for entry in entries {
             let text = entry.name.name.to_string();
             let is_in_page = text > cursor && last.as_ref().is_none_or(|last| text <= *last);
             if let Some(error) = flaw(of, &entry, &stored).filter(|_| is_in_page) {
@@ -129,6 +137,19 @@ fn offsets_of_page(cursor: &str, names: &[Name], last: Option<&str>) -> Range<i6
     cursor.map_or(0, |it| it.offsets.end - 1)..end.unwrap_or(i64::MAX)
 }
 
+/// Returns the parts of `offsets` that none of the ascending ranges in `indexed` has.
+fn gaps(offsets: Range<i64>, indexed: impl Iterator<Item = Range<i64>>) -> Vec<Range<i64>> {
+    let mut gaps = Vec::new();
+    let mut next = offsets.start;
+    for range in indexed {
+        let gap = next..range.start.min(offsets.end);
+        gaps.extend((!gap.is_empty()).then_some(gap));
+        next = next.max(range.end);
+    }
+    gaps.extend((next < offsets.end).then_some(next..offsets.end));
+    gaps
+}
+
 /// Decides about an object that the index does not list.
 fn classify(root: &Root, name: Name, is_backed_up: bool) -> Option<Garbage> {
     if !is_backed_up {
@@ -142,6 +163,14 @@ fn classify(root: &Root, name: Name, is_backed_up: bool) -> Option<Garbage> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn offsets_without_an_entry_are_gaps_unless_they_are_deleted_or_still_local() {
+        let gaps = |released| gaps(released, [10..20, 20..30, 40..50].into_iter());
+        assert_eq!(gaps(0..60), [0..10, 30..40, 50..60]);
+        assert_eq!(gaps(5..35), [5..10, 30..35]);
+        assert!(gaps(15..30).is_empty() && gaps(45..50).is_empty() && gaps(60..60).is_empty());
+    }
 
     #[test]
     fn a_page_covers_the_entries_of_all_its_generations() {

@@ -2,14 +2,14 @@
 //! or until the index no longer lists the object.
 
 use std::ops::Range;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use ottla_controller::tier::TierState;
 use ottla_replica::partition::Partition;
+use ottla_service::Reporter;
 use ottla_storage::archive::{IndexName, decode, folder};
 
-use super::{Activity, Status, log};
+use super::{Activity, Status, failure};
 use crate::index::ObjectName;
 use crate::loader::Wanted;
 use crate::memory::Purpose;
@@ -49,12 +49,12 @@ impl From<&Wanted> for Suspect {
     }
 }
 
-#[derive(Clone)]
 pub(super) struct Damage {
     pub(super) error: TierError,
     suspect: Suspect,
     /// `None` if a part of the object has been read since, so that it may be intact again.
     failed_at: Option<Instant>,
+    reporter: Reporter,
 }
 
 impl Status {
@@ -73,27 +73,28 @@ impl Status {
             }
             return self.note(of, Activity::Reading, error, now);
         };
-        self.counters.failures.fetch_add(1, Relaxed);
         let mut all = self.damage.lock();
-        if !all.contains_key(&key) {
-            let of_partition = all.range((of, 0)..=(of, u64::MAX)).count();
-            if all.len() >= DAMAGE_MAX || of_partition >= PARTITION_DAMAGE_MAX {
-                return;
-            }
-            log(of, error);
+        let known = all.remove(&key).map(|damage| damage.reporter);
+        let reporter = known.unwrap_or_else(|| self.reporter(of, Activity::Reading.duty()));
+        reporter.failed(failure(error), now);
+        let of_partition = all.range((of, 0)..=(of, u64::MAX)).count();
+        if all.len() >= DAMAGE_MAX || of_partition >= PARTITION_DAMAGE_MAX {
+            return;
         }
         let damage = Damage {
             error: error.clone(),
             suspect,
             failed_at: Some(now),
+            reporter,
         };
         all.insert(key, damage);
     }
 
-    fn damage_of(&self, of: PartitionId) -> Vec<Damage> {
+    fn damage_of(&self, of: PartitionId) -> Vec<(Suspect, Option<Instant>)> {
         let all = self.damage.lock();
         let own = all.range((of, 0)..=(of, u64::MAX));
-        own.map(|(_, damage)| damage.clone()).collect()
+        own.map(|(_, it)| (it.suspect.clone(), it.failed_at))
+            .collect()
     }
 }
 
@@ -108,11 +109,10 @@ impl Tier {
         let state = view.state.unwrap_or_default();
         let interval = self.config().tier.task_interval * VERIFY_ROUNDS;
         let mut may_verify = true;
-        known.sort_by_key(|damage| damage.failed_at);
-        for damage in known {
-            let suspect = damage.suspect;
+        known.sort_by_key(|(_, failed_at)| *failed_at);
+        for (suspect, failed_at) in known {
             let now = self.clock.now();
-            let is_due = may_verify && damage.failed_at.is_none_or(|at| now >= at + interval);
+            let is_due = may_verify && failed_at.is_none_or(|at| now >= at + interval);
             let has_ended = match self.is_needed(of, &state, &suspect).await {
                 Ok(true) if is_due => self.verify(of, &suspect).await,
                 Ok(is_needed) => Ok(!is_needed),

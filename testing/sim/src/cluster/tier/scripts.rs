@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_broker::observe::problems::problems;
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::health::{self, Kind};
 use ottla_protocol::messages as api;
 use ottla_protocol::record::{RecordLimits, Records};
 use ottla_replica::clock::Clock as _;
@@ -83,6 +85,12 @@ impl Run {
         Arc::clone(&self.world.machines[self.leader_at()].broker().unwrap().tier)
     }
 
+    /// Whether the leader's health has a problem of this kind.
+    fn reports(&self, kind: Kind) -> bool {
+        let broker = self.world.machines[self.leader_at()].broker().unwrap();
+        problems(broker).iter().any(|problem| problem.is(kind))
+    }
+
     fn view(&self) -> TierView {
         let leader = replica(&self.world, self.logs[0].leader, &self.logs[0]);
         leader.unwrap().tier_view().unwrap()
@@ -147,6 +155,7 @@ fn segments_stay_while_the_store_is_down_and_go_without_a_restart() {
     run.pass(10_000);
     assert_eq!(run.view().local_start.0, 0);
     assert!(!run.tier().status.problems().is_empty());
+    assert!(run.reports(health::TIER_STORE_FAILING));
     let epoch = run.logs[0].epoch;
     run.set_outage(None);
     run.pass(3_000);
@@ -154,6 +163,7 @@ fn segments_stay_while_the_store_is_down_and_go_without_a_restart() {
     run.settle().unwrap();
     assert_eq!(run.logs[0].epoch, epoch);
     assert!(run.tier().status.problems().is_empty());
+    assert!(!run.reports(health::TIER_STORE_FAILING));
 }
 
 /// Aiven's issue 479: the timeout of a fetch was shorter than the download, so consumers failed.
@@ -571,6 +581,7 @@ fn a_damaged_object_gives_an_error_and_a_problem_that_names_it() {
     let query = Query::Fetch(from(name.offsets.end - 1));
     let (_, answer) = run.ask(0, query).unwrap().unwrap();
     assert_eq!(answer.error(), ErrorCode::CORRUPT_MESSAGE);
+    assert!(run.reports(health::TIER_OBJECTS_DAMAGED));
     let problems = run.tier().status.problems();
     assert!(
         problems

@@ -1,0 +1,175 @@
+//! Turns the status of this broker's backups, links, tables and tiers into health problems.
+
+pub(crate) mod acknowledgements;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
+
+use ottla_controller::MetadataImage;
+use ottla_controller::Service;
+use ottla_protocol::health::losses::{self, MissedRecords};
+use ottla_protocol::health::{self, COPY_KINDS, Kind, Problem};
+use ottla_service::{Condition, CopyKind, Failure, FailureKind, Finding, Subject};
+
+use crate::broker::Broker;
+
+/// The maximum number of different hints in the next step of one problem.
+const HINTS_MAX: usize = 3;
+
+pub(super) fn problems(broker: &Broker, image: &MetadataImage, now: Instant) -> Vec<Problem> {
+    let mut findings = broker.copies.findings(now);
+    findings.extend(tiers_without_store(broker, image));
+    let of_kinds = COPY_KINDS.iter().map(|kind| of_progress(*kind, &findings));
+    let mut problems = Vec::from_iter(of_kinds.flatten());
+    problems.extend(losses::problems(&missed_in(&findings, image)));
+    problems.extend(health::STORE_NOT_CONFIGURED.of(missing_keys(broker, image)));
+    problems
+}
+
+/// Returns the losses that this broker knows of, whether or not they are acknowledged.
+pub fn missed_records(broker: &Broker) -> Vec<MissedRecords> {
+    let findings = broker.copies.findings(broker.clock.now());
+    missed_in(&findings, &broker.metadata.image())
+}
+
+fn kind_of(finding: &Finding) -> Kind {
+    let [failing, overdue, missed] = match finding.subject.kind {
+        CopyKind::Backup => [
+            health::ARCHIVE_FAILING,
+            health::ARCHIVE_OVERDUE,
+            health::ARCHIVE_MISSED_RECORDS,
+        ],
+        CopyKind::Link => [
+            health::LINK_FAILING,
+            health::LINK_OVERDUE,
+            health::LINK_MISSED_RECORDS,
+        ],
+        CopyKind::Table => [
+            health::TABLES_FAILING,
+            health::TABLES_OVERDUE,
+            health::TABLES_MISSED_RECORDS,
+        ],
+        CopyKind::Tier => [
+            health::TIER_FAILING,
+            health::TIER_UPLOAD_STALLED,
+            health::TIER_MISSED_RECORDS,
+        ],
+    };
+    match &finding.condition {
+        // A failure may name a more specific kind by its id.
+        Condition::Failing(failure) => {
+            let named = COPY_KINDS.iter().find(|kind| kind.id == failure.id);
+            named.copied().unwrap_or(failing)
+        }
+        Condition::Paused if finding.subject.kind == CopyKind::Link => health::LINK_PAUSED,
+        Condition::Paused | Condition::Overdue(_) => overdue,
+        Condition::Missed(_) => missed,
+    }
+}
+
+/// Combines the findings of one kind that are no losses. A link, topic or partition counts once,
+/// however many of its duties are affected, but each damaged object counts.
+fn of_progress(kind: Kind, findings: &[Finding]) -> Option<Problem> {
+    let mut items = BTreeMap::<(&str, &str), BTreeSet<String>>::new();
+    let mut hints = BTreeSet::new();
+    for finding in findings.iter().filter(|it| kind_of(it) == kind) {
+        let Subject { duty, name, .. } = &finding.subject;
+        let (object, text) = match &finding.condition {
+            Condition::Failing(failure) if kind == health::TIER_OBJECTS_DAMAGED => {
+                (failure.cause.as_str(), failure.cause.clone())
+            }
+            Condition::Failing(failure) => {
+                hints.extend(failure.hint.as_deref());
+                ("", format!("{duty}: {}", failure.cause))
+            }
+            Condition::Overdue(by) => ("", format!("{duty} is overdue by {} s", by.as_secs())),
+            Condition::Paused => ("", format!("{duty} is paused")),
+            Condition::Missed(_) => continue,
+        };
+        let texts = items.entry((name.as_str(), object)).or_default();
+        texts.insert(text);
+    }
+    let names = items.into_iter().map(|((name, _), texts)| {
+        let separator = if name.is_empty() { "" } else { ": " };
+        format!("{name}{separator}{}", Vec::from_iter(texts).join("; "))
+    });
+    let steps = hints.into_iter().take(HINTS_MAX).chain([kind.next]);
+    Some(Problem {
+        next: Vec::from_iter(steps).join("; "),
+        ..kind.of(names)?
+    })
+}
+
+fn missed_in(findings: &[Finding], image: &MetadataImage) -> Vec<MissedRecords> {
+    let missed = findings.iter().filter_map(|finding| {
+        let Condition::Missed(loss) = &finding.condition else {
+            return None;
+        };
+        let mut missed = MissedRecords {
+            problem: kind_of(finding).id.to_owned(),
+            topic: loss.topic.to_string(),
+            topic_id: loss.topic_id,
+            partition: loss.partition,
+            offsets: loss.offsets.clone(),
+            is_acknowledged: false,
+        };
+        missed.is_acknowledged = acknowledgements::covers(image, &missed);
+        Some(missed)
+    });
+    losses::merged(missed.collect())
+}
+
+/// Whether another broker has the store of a service, and this broker does not.
+fn lacks_store(broker: &Broker, image: &MetadataImage, service: Service) -> bool {
+    let config = &broker.config;
+    let has_store = match service {
+        Service::Archive => config.archive.url.is_some(),
+        Service::Tables => config.table.url.is_some(),
+        Service::Tier => config.has_tier(),
+    };
+    let mut configured = image.services.configured(service);
+    config.replication.is_broker && !has_store && configured.any(|(id, _)| id != broker.node_id)
+}
+
+fn missing_keys(broker: &Broker, image: &MetadataImage) -> impl Iterator<Item = String> {
+    let keys = [
+        (Service::Archive, "ottla.archive.url"),
+        (Service::Tables, "ottla.table.url"),
+        (Service::Tier, "remote.log.storage.system.enable"),
+    ];
+    let keys = keys.into_iter();
+    keys.filter(move |(service, _)| lacks_store(broker, image, *service))
+        .map(|(_, key)| key.to_owned())
+}
+
+/// Another broker takes over the backups and the tables of a broker without a store. A tier has
+/// stopped, because only the partition's leader copies to it.
+fn tiers_without_store(broker: &Broker, image: &MetadataImage) -> Vec<Finding> {
+    if !lacks_store(broker, image, Service::Tier) {
+        return Vec::new();
+    }
+    let partitions = broker.replicas.partitions.all();
+    let stopped = partitions.iter().filter_map(|partition| {
+        let topic = image.topics.visible_by_id(partition.topic_id)?;
+        let is_leader = topic.partition(partition.index)?.leader == broker.node_id;
+        let config = partition.config();
+        let is_tiered = config.tiering.is_requested && !config.cleanup_policy.compact;
+        (is_leader && is_tiered).then(|| Finding {
+            subject: Subject {
+                kind: CopyKind::Tier,
+                duty: "copying to the tier",
+                name: format!("{}-{}", topic.name, partition.index),
+            },
+            condition: Condition::Failing(Failure {
+                kind: FailureKind::Permanent,
+                id: health::TIER_FAILING.id,
+                cause: "tiered storage is off on this broker".to_owned(),
+                hint: Some(health::STORE_NOT_CONFIGURED.next.to_owned()),
+            }),
+        })
+    });
+    stopped.collect()
+}
+
+#[cfg(test)]
+mod tests;
