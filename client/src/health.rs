@@ -5,6 +5,7 @@
 //! performed also counts as a problem, so a result without problems means that the cluster is
 //! healthy.
 
+pub mod losses;
 mod partitions;
 pub mod strays;
 pub(crate) mod survey;
@@ -47,6 +48,15 @@ impl Findings {
     /// The severity of the worst problem; `None` if there is no problem.
     pub fn worst(&self) -> Option<Severity> {
         self.problems.iter().map(|problem| problem.severity).max()
+    }
+
+    /// Turns the problems of backups, links, tables and tiers into remarks.
+    #[must_use]
+    pub fn ignoring_copies(self) -> Findings {
+        let all = self.problems.into_iter();
+        let (mut remarks, problems): (Vec<_>, _) = all.partition(Problem::is_about_copies);
+        remarks.extend(self.remarks);
+        Findings { problems, remarks }
     }
 }
 

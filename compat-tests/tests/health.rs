@@ -6,6 +6,7 @@ use ottla_compat_tests::cluster::Cluster;
 use ottla_compat_tests::rust_client as client;
 use ottla_testkit::broker::{Broker, Settings, ottla_binary};
 use ottla_testkit::wait::eventually;
+use std::path::Path;
 use std::process::Command;
 
 /// Runs a CLI command, and fails unless it exits with `code` and prints all of `words`.
@@ -173,4 +174,115 @@ fn a_log_that_the_metadata_does_not_know_is_listed_and_removed_on_request() -> R
     )?;
     ensure!(!stray.exists() && data.join("t-0").exists());
     Ok(())
+}
+
+/// Starts three brokers that back up to `archive`, and waits until a backup has the first record of
+/// the topic `t`.
+fn archiving(folder: &Path, archive: &Path) -> Result<Cluster> {
+    let mut cluster = Cluster::planned_on(folder, 3, |it| {
+        let it = it.with("ottla.archive.url", archive.display());
+        Ok(it.with("ottla.archive.interval.ms", 300))
+    })?;
+    (1..=3).try_for_each(|number| cluster.begin(number))?;
+    cluster.wait_until_ready()?;
+    client::create_topic(&cluster.bootstrap, "t", 1, &[])?;
+    cluster.wait_until_whole("t")?;
+    says(cluster.broker(1)?, "produce t first", 0, &[])?;
+    wait_until_archived(&cluster)?;
+    Ok(cluster)
+}
+
+fn wait_until_archived(cluster: &Cluster) -> Result<()> {
+    for number in 1..=3 {
+        eventually(|| {
+            let (_, metrics) = cluster.broker(number)?.http_get("/metrics")?;
+            ensure!(metrics.contains("\nottla_archive_lag_records 0"));
+            Ok(())
+        })?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_store_that_is_down_makes_the_cluster_unhealthy_but_blocks_no_rollout() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let (archive, away) = (folder.path().join("archive"), folder.path().join("away"));
+    let mut cluster = archiving(folder.path(), &archive)?;
+    std::fs::rename(&archive, &away)?;
+    says(cluster.broker(1)?, "produce t second", 0, &[])?;
+    let next = ["next (archive_failing): "];
+    eventually(|| says(cluster.broker(1)?, "cluster health", 8, &next))?;
+    let shows_the_failure = |broker: &Broker| -> Result<()> {
+        let (status, health) = broker.http_get("/health")?;
+        ensure!(status == 200 && health.contains(r#""status":"degraded""#));
+        let (_, health) = broker.http_get("/health?ignore_copies=true")?;
+        ensure!(health.contains(r#""status":"ok""#) && health.contains("archive_failing"));
+        let (_, metrics) = broker.http_get("/metrics")?;
+        let series = "ottla_health_problems{problem=\"archive_failing\"}";
+        ensure!(metrics.contains(series) && !metrics.contains(&format!("{series} 0")));
+        let (_, overview) = broker.http_get("/api/v1/cluster")?;
+        ensure!(overview.contains(r#""verdict":"degraded""#) && overview.contains("archive_f"));
+        Ok(())
+    };
+    eventually(|| {
+        let mut brokers = (1..=3).flat_map(|number| cluster.broker(number));
+        ensure!(brokers.any(|broker| shows_the_failure(broker).is_ok()));
+        Ok(())
+    })?;
+
+    // These are the steps of the page on upgrades.
+    eventually(|| says(cluster.broker(1)?, "cluster can-stop 2", 0, &next))?;
+    cluster.take(2)?.stop()?;
+    let ignoring = "cluster health --ignore-copies";
+    eventually(|| says(cluster.broker(1)?, ignoring, 8, &["brokers_fenced"]))?;
+    cluster.begin(2)?;
+    cluster.wait_until_ready()?;
+    eventually(|| says(cluster.broker(1)?, ignoring, 0, &["remark: ", next[0]]))?;
+    for (number, probe) in (1..=3).flat_map(|it| [(it, "/live"), (it, "/ready")]) {
+        ensure!(cluster.broker(number)?.http_get(probe)?.0 == 200, "{probe}");
+    }
+
+    std::fs::rename(&away, &archive)?;
+    eventually(|| says(cluster.broker(1)?, "cluster health", 0, &[]))
+}
+
+#[test]
+fn an_acknowledged_loss_stays_a_remark_after_restarts_and_a_later_loss_does_not() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let (archive, away) = (folder.path().join("archive"), folder.path().join("away"));
+    let mut cluster = archiving(folder.path(), &archive)?;
+    // The record at `offset` is deleted while the store is away, and the next one is archived.
+    let lose = |cluster: &Cluster, offset: i64| -> Result<String> {
+        let one = cluster.broker(1)?;
+        std::fs::rename(&archive, &away)?;
+        says(one, "produce t lost kept", 0, &[])?;
+        let trim = format!("topic trim t --before {} --yes", offset + 1);
+        says(one, &trim, 0, &[])?;
+        std::fs::rename(&away, &archive)?;
+        wait_until_archived(cluster)?;
+        let place = format!("t-0 at offsets {offset}-{offset}");
+        let words = [
+            "missed records of 1 partition",
+            "acknowledge-losses",
+            place.as_str(),
+        ];
+        eventually(|| says(one, "cluster health", 8, &words))?;
+        Ok(place)
+    };
+    let acknowledge = "cluster acknowledge-losses -o csv";
+    let place = lose(&cluster, 1)?;
+    let (one, row) = (cluster.broker(1)?, ["archive_missed_records,t,0,1,1"]);
+    eventually(|| says(one, &format!("{acknowledge} --dry-run"), 0, &row))?;
+    eventually(|| says(one, acknowledge, 0, &row))?;
+    let remark = ["next (losses_acknowledged): ", place.as_str()];
+    eventually(|| says(one, "cluster health", 0, &remark))?;
+    says(one, "cluster acknowledge-losses", 0, &["no broker reports"])?;
+
+    for number in 1..=3 {
+        cluster.take(number)?.stop()?;
+        cluster.begin(number)?;
+        cluster.wait_until_ready()?;
+        eventually(|| says(cluster.broker(number)?, "cluster health", 0, &remark))?;
+    }
+    lose(&cluster, 3).map(drop)
 }

@@ -23,8 +23,10 @@ pub(crate) enum ClusterCommand {
     /// Show the cluster's id, its controller and its brokers
     #[command(visible_alias = "info")]
     Describe(describe::DescribeArgs),
-    /// Check that all partitions are healthy, and list the problems found
+    /// Check that all partitions and their copies are healthy, and list the problems found
     Health(health::HealthArgs),
+    /// Accept that backups, links, tables or tiers have missed records (Ottla brokers)
+    AcknowledgeLosses(health::AcknowledgeArgs),
     /// Check whether a broker can be stopped without affecting clients
     CanStop(health::CanStopArgs),
     /// Show or change the configuration of brokers
@@ -53,6 +55,7 @@ pub(crate) fn run(command: &ClusterCommand, client: &ClientArgs) -> Outcome {
     match command {
         ClusterCommand::Describe(args) => describe::run(args, client),
         ClusterCommand::Health(args) => health::run(args, client),
+        ClusterCommand::AcknowledgeLosses(args) => health::acknowledge(args, client),
         ClusterCommand::CanStop(args) => health::can_stop(args, client),
         ClusterCommand::Config(args) => configure::run(args, client),
         ClusterCommand::Logdirs(args) => log_dirs::run(args, client),

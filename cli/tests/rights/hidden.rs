@@ -77,6 +77,15 @@ fn an_operator_from_whom_a_topic_is_hidden_is_refused_or_told() {
 }
 
 #[test]
+fn a_user_who_cannot_see_losses_is_not_told_that_there_are_none() {
+    let mut server = Server::begin(false, &["ann"], "");
+    server.wait();
+    server.add_acl("ann", "allow read topic open");
+    let words = "DESCRIBE and ALTER_CONFIGS on the cluster";
+    says(&server, "ann", "cluster acknowledge-losses", 5, words);
+}
+
+#[test]
 fn the_audit_log_names_the_action_and_its_object() {
     let server = server("ottla.audit.file=audit.log");
     for rule in [

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::health::losses::{self, MissedRecords};
 use ottla_protocol::health::{self, Kind, Problem, Report};
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::describe_quorum_response::PartitionData;
@@ -29,6 +30,8 @@ const VOTER_SILENCE_MAX_MS: i64 = 5_000;
 pub(super) struct Survey {
     /// The most severe problem comes first.
     pub(super) problems: Vec<Problem>,
+    /// The losses of copies, as each broker has reported them.
+    pub(super) losses: Vec<MissedRecords>,
     /// The id of the bootstrap broker, if it provided a report.
     pub(super) bootstrap_id: Option<i32>,
     /// The brokers that are fenced or unreachable.
@@ -64,6 +67,7 @@ impl Survey {
         let others = others.filter(|id| Some(*id) != survey.bootstrap_id);
         let others: Vec<i32> = others.filter(|id| !survey.absent.contains(id)).collect();
         survey.ask_brokers(cluster, &others);
+        survey.add(losses::problems(&survey.losses));
         if !survey.has_report {
             survey.add(partitions::problems(cluster)?);
             // A report covers the hidden topics too, but Metadata does not.
@@ -112,7 +116,11 @@ impl Survey {
         let ids = behind.flat_map(|problem| &problem.of);
         self.voters_behind
             .extend(ids.filter_map(|id| id.parse::<i32>().ok()));
-        self.add(report.problems);
+        // Several brokers may report the same loss, so these problems are built again from all.
+        let rebuilt = losses::problems(&report.losses);
+        let is_rebuilt = |problem: &Problem| rebuilt.iter().any(|it| it.id == problem.id);
+        self.add(report.problems.into_iter().filter(|it| !is_rebuilt(it)));
+        self.losses.extend(report.losses);
     }
 
     fn ask_brokers(&mut self, cluster: &Cluster, ids: &[i32]) {

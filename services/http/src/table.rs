@@ -529,6 +529,7 @@ pub(crate) const ROUTES: &[Route] = &[
              omitted if empty, and gives the id, the cause and the next step for each reason \
              and remark.",
         )
+        .query::<health::Options>("")
         .open()
         .answers(&[(200, "clients are served, even if the status is `degraded`"), (503, "clients are not served")])
         .prints(r#"{"phase":"ready","reasons":[],"status":"ok"}"#),

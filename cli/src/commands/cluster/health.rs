@@ -1,23 +1,35 @@
 //! `ottla cluster health` and `ottla cluster can-stop`: the checks that an operator would otherwise
 //! do by hand after an alert or before restarting a broker. They work with any Kafka cluster.
+//! `ottla cluster acknowledge-losses` turns the losses that health reports into remarks.
 //!
 //! The problems that determine the result go to standard output. Remarks go to standard error.
 
 use clap::Args;
-use ottla_client::health::{self, Findings};
+use ottla_client::health::{self, Findings, losses};
 use ottla_protocol::health::Severity;
 use serde_json::json;
 
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, log_notice, notice};
+use crate::output::{OutputFormat, Table, log_notice, notice, table};
 
 /// The maximum number of partitions listed for each kind of problem.
 const NAMED_MAX: usize = 5;
 const HINT: &str = "follow the next step given for each problem, then check again";
 
 #[derive(Debug, Args)]
-pub(crate) struct HealthArgs {}
+pub(crate) struct HealthArgs {
+    /// Show the problems of backups, links, tables and tiers only as remarks
+    #[arg(long)]
+    ignore_copies: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct AcknowledgeArgs {
+    /// Only list the losses that would be acknowledged
+    #[arg(long)]
+    dry_run: bool,
+}
 
 #[derive(Debug, Args)]
 pub(crate) struct CanStopArgs {
@@ -25,8 +37,11 @@ pub(crate) struct CanStopArgs {
     broker: i32,
 }
 
-pub(super) fn run(_args: &HealthArgs, client: &ClientArgs) -> Outcome {
-    let findings = health::find_problems(&mut client.connect()?)?;
+pub(super) fn run(args: &HealthArgs, client: &ClientArgs) -> Outcome {
+    let mut findings = health::find_problems(&mut client.connect()?)?;
+    if args.ignore_copies {
+        findings = findings.ignoring_copies();
+    }
     print(&findings, client);
     let what = match findings.worst() {
         None => {
@@ -54,6 +69,27 @@ pub(super) fn can_stop(args: &CanStopArgs, client: &ClientArgs) -> Outcome {
     Err(Fault::new("E1218", Exit::Unhealthy, what).hint(HINT))
 }
 
+pub(super) fn acknowledge(args: &AcknowledgeArgs, client: &ClientArgs) -> Outcome {
+    let mut cluster = client.connect()?;
+    let missed = match args.dry_run {
+        true => losses::unacknowledged(&mut cluster)?,
+        false => losses::acknowledge(&mut cluster)?,
+    };
+    let table = table! {
+        for loss in &missed;
+        "problem" => loss.problem,
+        "topic" => loss.topic,
+        "partition" => loss.partition,
+        "first_offset" => loss.offsets.start,
+        "last_offset" => loss.offsets.end - 1,
+    };
+    table.print_or(client.output, "no broker reports an unacknowledged loss");
+    if !args.dry_run && !missed.is_empty() {
+        log_notice("these losses are acknowledged, so health shows them as remarks");
+    }
+    Ok(())
+}
+
 fn print(findings: &Findings, client: &ClientArgs) {
     let is_for_people = client.output == OutputFormat::Table;
     let columns = ["problem", "count", "of", "id", "severity", "node", "next"];
@@ -76,8 +112,8 @@ fn print(findings: &Findings, client: &ClientArgs) {
     }
     let mut reported = Vec::new();
     for problem in findings.problems.iter().filter(|_| is_for_people) {
-        if !reported.contains(&&problem.id) {
-            reported.push(&problem.id);
+        if !reported.contains(&(&problem.id, &problem.next)) {
+            reported.push((&problem.id, &problem.next));
             notice!("next ({}): {}", problem.id, problem.next);
         }
     }

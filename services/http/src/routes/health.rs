@@ -6,8 +6,11 @@ use ottla_broker::observe::{self, problems::problems};
 use ottla_metrics::LogDirSample;
 use ottla_protocol::health::{self, Kind, Problem};
 use ottla_replica::readiness::Phase;
+use schemars::JsonSchema;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
+use crate::input::Query;
 use crate::state::NodeExtractor;
 
 /// The maximum number of partitions, brokers or files that a reason names.
@@ -61,9 +64,19 @@ fn log_dir(dir: &LogDirSample) -> Value {
     })
 }
 
+#[derive(Deserialize, JsonSchema)]
+pub(crate) struct Options {
+    /// Leaves the problems of backups, links, tables and tiers out of `status` and `reasons`.
+    #[serde(default)]
+    ignore_copies: bool,
+}
+
 /// Like `/ready`, with the reasons if something is wrong. A broker that serves only some of its
 /// partitions is degraded, and still returns 200.
-pub(crate) async fn health(node: NodeExtractor) -> (StatusCode, Json<Value>) {
+pub(crate) async fn health(
+    node: NodeExtractor,
+    Query(options): Query<Options>,
+) -> (StatusCode, Json<Value>) {
     let progress = node.readiness.progress();
     let is_ready = progress.phase == Phase::Ready;
     let broker = node.broker().ok().filter(|_| is_ready);
@@ -72,6 +85,7 @@ pub(crate) async fn health(node: NodeExtractor) -> (StatusCode, Json<Value>) {
         problems.iter_mut().for_each(hide_topics);
     }
     let reasons = problems.iter().filter(|problem| !problem.is_remark());
+    let reasons = reasons.filter(|problem| !(options.ignore_copies && problem.is_about_copies()));
     let reasons: Vec<String> = reasons.map(|problem| problem.summary(NAMED_MAX)).collect();
     let status = match (progress.phase, reasons.is_empty()) {
         (Phase::Ready, true) => "ok",
@@ -98,6 +112,10 @@ fn hide_topics(problem: &mut Problem) {
     if !NAMED_TO_ALL.iter().any(|kind| problem.is(*kind)) {
         problem.of.clear();
     }
+    // The hint of a failure may name a topic or a store.
+    if let Some(kind) = health::COPY_KINDS.iter().find(|kind| problem.is(**kind)) {
+        kind.next.clone_into(&mut problem.next);
+    }
 }
 
 #[cfg(test)]
@@ -114,5 +132,14 @@ mod tests {
         assert_eq!(shown(health::PARTITIONS_OFFLINE), (1, 0));
         assert_eq!(shown(health::RECORDS_QUARANTINED), (1, 0));
         assert_eq!(shown(health::BROKERS_FENCED), (1, 1));
+    }
+
+    #[test]
+    fn without_a_login_the_problem_of_a_copy_names_neither_its_topic_nor_its_store() {
+        let mut problem = health::TABLES_FAILING.of(["secret".to_owned()]).unwrap();
+        problem.next = "mount /secret".to_owned();
+        hide_topics(&mut problem);
+        assert!(!json!(problem).to_string().contains("secret"));
+        assert_eq!(problem.next, health::TABLES_FAILING.next);
     }
 }
