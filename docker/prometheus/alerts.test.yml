@@ -90,3 +90,34 @@ tests:
         eval_time: 15m
         exp_samples:
           - { labels: '{alertname="OttlaTierUploadBehind"}', value: 1 }
+  - interval: 1m
+    input_series:
+      - { series: 'ottla_health_problems{problem="archive_failing"}', values: 0x5 1x10 0x45 }
+      - { series: 'ottla_health_problems{problem="archive_overdue"}', values: 0x20 1x40 }
+      - { series: 'ottla_health_problems{problem="link_failing"}', values: 0x5 1x10 0x45 }
+      - { series: 'ottla_health_problems{problem="link_overdue"}', values: 0x20 1x40 }
+      - { series: 'ottla_health_problems{problem="tables_overdue"}', values: 0x20 1x40 }
+      - { series: 'ottla_health_problems{problem="tier_failing"}', values: 0x20 1x40 }
+      - { series: 'ottla_health_problems{problem="archive_missed_records"}', values: 0x20 1x40 }
+      - { series: 'ottla_health_problems{problem="link_missed_records"}', values: 0x20 1x40 }
+      - { series: 'ottla_health_problems{problem="tables_missed_records"}', values: 0x20 1x40 }
+      - { series: 'ottla_health_problems{problem="tier_missed_records"}', values: 0x20 1x40 }
+      - { series: 'ottla_health_problems{problem="store_not_configured"}', values: 0x20 1x40 }
+      - { series: 'ottla_health_problems{problem="link_paused"}', values: 1x60 }
+      - { series: 'ottla_health_problems{problem="losses_acknowledged"}', values: 1x60 }
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 4m, exp_samples: [] }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 14m
+        exp_samples:
+          - { labels: '{alertname="OttlaArchiveFailing"}', value: 1 }
+          - { labels: '{alertname="OttlaLinkFailing"}', value: 1 }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 55m
+        exp_samples:
+          - { labels: '{alertname="OttlaArchiveFailing"}', value: 1 }
+          - { labels: '{alertname="OttlaLinkFailing"}', value: 1 }
+          - { labels: '{alertname="OttlaTableFailing"}', value: 1 }
+          - { labels: '{alertname="OttlaTierFailing"}', value: 1 }
+          - { labels: '{alertname="OttlaCopyMissedRecords"}', value: 4 }
+          - { labels: '{alertname="OttlaStoreNotConfigured"}', value: 1 }

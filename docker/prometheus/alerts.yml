@@ -164,13 +164,48 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot write the dead letters of {{ $value }} share partitions"
           runbook: "`ottla cluster health` names the group, its dead-letter topic and the cause. Create or repair that topic, and the waiting records are written."
+      - alert: OttlaArchiveFailing
+        expr: max by (job) (ottla_health_problems{problem=~"archive_failing|archive_overdue"}) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "Backups fail or are overdue"
+          runbook: "`ottla cluster health` shows the cause. Until it is removed, the last backup gets old, and retention and compaction wait for the archive."
+      - alert: OttlaLinkFailing
+        expr: max by (job) (ottla_health_problems{problem=~"link_failing|link_overdue"}) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "A link fails, has stopped or makes no progress"
+          runbook: "`ottla cluster health` names the link and the cause. Remove the cause before the source's retention removes uncopied records."
+      - alert: OttlaCopyMissedRecords
+        expr: max by (job, problem) (ottla_health_problems{problem=~"(archive|link|tables|tier)_missed_records"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "A copy lacks records for good: {{ $labels.problem }}"
+          runbook: "`ottla cluster health` names the partitions and offsets. Remove the cause, then run `ottla cluster acknowledge-losses`."
+      - alert: OttlaStoreNotConfigured
+        expr: ottla_health_problems{problem="store_not_configured"} > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} lacks a store that other brokers have"
+          runbook: "`ottla cluster health` names the keys. Set them as on the other brokers, and restart the broker."
       - alert: OttlaTableFailing
-        expr: ottla_health_problems{problem="tables_failing"} > 0
+        expr: sum without (problem) (ottla_health_problems{problem=~"tables_failing|tables_overdue"}) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} cannot commit or read the tables of {{ $value }} topics"
           runbook: "`ottla cluster health` shows the cause. Until it is removed, the table gets old, and retention and compaction wait for it."
+      - alert: OttlaTierFailing
+        expr: ottla_health_problems{problem="tier_failing"} > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot maintain the tiers of {{ $value }} partitions"
+          runbook: "`ottla cluster health` shows the cause. Until it is removed, the records stay on the local disks."
       - alert: OttlaTierStoreFailing
         expr: ottla_health_problems{problem="tier_store_failing"} > 0
         for: 5m
