@@ -191,6 +191,15 @@ impl Reporter {
         }
     }
 
+    /// Forgets the failures and the deadline of work that is no longer expected to succeed.
+    pub fn clear(&self) {
+        self.update(|status| {
+            status.streak = None;
+            status.deadline = None;
+            status.must_log_recovery = false;
+        });
+    }
+
     /// Records a failed attempt, and returns the delay before the next. The delay doubles with
     /// each failure in a row, and the caller limits it.
     pub fn failed(&self, failure: Failure, now: Instant) -> Duration {

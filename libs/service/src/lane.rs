@@ -187,6 +187,10 @@ pub struct JobHandle {
 }
 
 impl JobHandle {
+    pub fn reporter(&self) -> &Reporter {
+        &self.context.reporter
+    }
+
     /// Makes the next step due at once. If a step is running, another one follows it.
     pub fn wake(&self) {
         if let Some(slot) = self.lane.slots.lock().by_id.get_mut(&self.id) {
@@ -206,6 +210,8 @@ impl Drop for JobHandle {
         // The job may own handles of the same lane, so it is dropped without the lock.
         drop(slots);
         drop(removed);
+        // A step that hangs keeps the reporter on the board.
+        self.context.reporter.clear();
         self.lane.changed.notify();
     }
 }
@@ -286,7 +292,9 @@ mod tests {
         let lane = Lane::new("test", 2);
         let board = Board::default();
         let hung = start(&lane, &board);
+        hung.handle.reporter().set_deadline(Some(now()));
         drop(hung.handle);
+        assert_eq!(board.findings(now() + Duration::from_secs(1)), []);
         let _other = start(&lane, &board);
         hung.outcomes.send(Ok(Next::Idle(Duration::ZERO))).unwrap();
         assert!(hung.began.recv().is_err());
