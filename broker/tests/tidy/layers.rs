@@ -50,7 +50,13 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     (
         "services/link",
-        &["ottla-net", "ottla-protocol", "ottla-client"],
+        &[
+            "ottla-net",
+            "ottla-platform",
+            "ottla-protocol",
+            "ottla-service",
+            "ottla-client",
+        ],
     ),
     (
         "services/registry",

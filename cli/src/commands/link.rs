@@ -1,12 +1,12 @@
 //! `ottla link`: arguments and tables; [`ottla_link::admin`] does the work.
 
 use std::path::PathBuf;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use ottla_client::cluster::{ClientOptions, Cluster};
 use ottla_client::error::Error;
-use ottla_client::values::{epoch_ms, show_time};
+use ottla_client::values::show_time;
 use ottla_link::admin::{self, Status};
 use ottla_link::definition::Link;
 use ottla_link::report::{Health, Progress};
@@ -136,7 +136,6 @@ fn create(args: &CreateArgs, here: &mut Cluster, client: &ClientArgs) -> Outcome
     properties.retain(|key, _| key == CLIENT_ID || is_of_security(key));
     let link = Link {
         name: args.name.clone(),
-        created_ms: epoch_ms(SystemTime::now()),
         from: args.from.clone(),
         topics: args.topics.join("|"),
         client: properties,

@@ -85,6 +85,7 @@ reasons! {
     LinkLagging = "E2017",
     LinkTimedOut = "E2018",
     LinkSourceUnreachable = "E2019",
+    LinkStopped = "E2020",
     // Archives and backups.
     InvalidArchiveUrl = "E2040",
     StoreFailed = "E2041",

@@ -15,7 +15,8 @@ use ottla_link::definition::{Keys, Link, link_of};
 use ottla_link::layout::LocalTopic;
 use ottla_link::report::Progress;
 use ottla_link::run::{Links, Node};
-use ottla_protocol::types::TopicId;
+use ottla_protocol::types::{BrokerId, TopicId};
+use ottla_service::Board;
 
 use crate::local_broker::{LocalBroker, TIMEOUT};
 
@@ -76,14 +77,13 @@ impl Node for Host {
         self.local.config.memory.bytes_for(Budget::LINK_FETCH)
     }
 
-    fn runs_metadata_sync(&self) -> bool {
-        self.read(|image| {
-            image
-                .brokers
-                .alive()
-                .next()
-                .is_some_and(|first| first.id.0 == self.id())
-        })
+    fn board(&self) -> Board {
+        let broker = self.local.get();
+        broker.map(|it| it.copies.clone()).unwrap_or_default()
+    }
+
+    fn live_brokers(&self) -> Vec<BrokerId> {
+        self.read(|image| image.brokers.alive().map(|broker| broker.id).collect())
     }
 
     fn link_names(&self) -> Vec<String> {

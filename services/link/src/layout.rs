@@ -9,8 +9,10 @@ use ottla_client::mirror::MIRROR_OF;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::MetadataResponse;
 use ottla_protocol::types::TopicId;
+use ottla_service::Failure;
 
 use crate::definition::{Keys, Link, mark, unproven_mark};
+use crate::report::stopped;
 
 /// A cluster as described by a Metadata response.
 pub struct Layout {
@@ -110,26 +112,27 @@ impl Layout {
         all.collect()
     }
 
-    /// Returns an error message if this cluster is not the link's source.
-    pub(crate) fn wrong_cluster(&self, link: &Link) -> Option<String> {
+    /// Returns a failure if this cluster is not the link's source.
+    pub(crate) fn wrong_cluster(&self, link: &Link) -> Option<Failure> {
         let from = &link.from;
         let is = &self.cluster_id;
         let was = &link.source_cluster_id;
-        (is != was).then(|| format!("another cluster answers at {from}: {is}, not {was}"))
+        let hint = "bring the source back at that address, or promote or delete the link";
+        let cause = || format!("another cluster answers at {from}: {is}, not {was}");
+        (is != was).then(|| stopped(cause(), hint))
     }
 
     /// Returns the reason, if any, why no records from this source may be written to `copy`.
-    pub fn stops(&self, link: &Link, copy: &LocalTopic) -> Option<String> {
-        let known = link.stopped.get(&copy.id.to_string()).cloned();
+    pub fn stops(&self, link: &Link, copy: &LocalTopic) -> Option<Failure> {
+        let known = link.stopped.get(&copy.id.to_string());
+        let known = known.map(|cause| stored_stop(&link.name, cause));
         known.or_else(|| self.wrong_cluster(link)).or_else(|| {
-            // A user who can set `ottla.mirror.of` must not be able to read other topics with the
-            // link's credentials.
-            if !link.matches(&copy.name) {
-                return Some("the topic does not match the link's --topics".to_owned());
-            }
             // Topics in Kafka before 2.8 have no id, and get one when the cluster is upgraded.
             let is_of = |id| copy.mark() == mark(&link.name, id);
             let cause = match self.topics.get(&copy.name) {
+                // A user who can set `ottla.mirror.of` must not be able to read other topics with
+                // the link's credentials.
+                _ if !link.matches(&copy.name) => "the topic does not match the link's --topics",
                 Some(topic) if is_of(topic.id) || is_of(TopicId::ZERO) => return None,
                 Some(_) if copy.mark() == unproven_mark(&link.name) => {
                     "the copy has not been compared with the source's topic: create the link again"
@@ -140,7 +143,22 @@ impl Layout {
                      authorized to describe it"
                 }
             };
-            Some(cause.to_owned())
+            let hint = format!(
+                "delete the copy, or keep it as an ordinary topic with `ottla topic config {} \
+                 --reset {MIRROR_OF}`",
+                copy.name
+            );
+            Some(stopped(cause, hint))
         })
     }
+}
+
+/// Returns the failure of a copy whose cause is stored in [`Link::stopped`].
+pub(crate) fn stored_stop(link: &str, cause: &str) -> Failure {
+    let hint = format!(
+        "run `ottla link resume {link}` if the source has recovered its records; otherwise delete \
+         the copy, or delete the link and create it again with --set-aside, which keeps the \
+         records that only the copy has"
+    );
+    stopped(cause, hint)
 }

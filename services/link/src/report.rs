@@ -1,7 +1,10 @@
 //! The progress of a link, which each broker keeps in memory and reports on request.
 
+use std::time::Instant;
+
 use ottla_client::cluster::offsets::At;
-use ottla_client::error::Error;
+use ottla_client::error::{Error, Reason};
+use ottla_service::{Failure, FailureKind};
 use serde::{Deserialize, Serialize};
 
 /// The maximum length of a message. Part of the text comes from the other cluster, and a line must
@@ -69,6 +72,12 @@ pub struct Progress {
     /// only if the source reports it.
     #[serde(skip)]
     pub compacted_below: i64,
+    /// When the copy was last caught up or made progress, or when copying began.
+    #[serde(skip)]
+    pub moved_at: Option<Instant>,
+    /// The last failure, which may have been resolved since.
+    #[serde(skip)]
+    pub failure: Option<Failure>,
     /// When this broker became the leader. The lag is measured from this time until more is known.
     pub led_since_ms: i64,
     /// The lag, computed by the broker's clock when the report is made.
@@ -103,6 +112,11 @@ impl Progress {
 
     pub fn is_whole(&self) -> bool {
         self.health == Health::Well && self.lag_records() == Some(0)
+    }
+
+    pub(crate) fn current_failure(&self) -> Option<&Failure> {
+        let failure = self.failure.as_ref();
+        failure.filter(|_| self.health != Health::Well)
     }
 
     /// Records copy progress. `stamp_ms` is the timestamp of the newest record just copied, which
@@ -144,6 +158,32 @@ impl Progress {
     }
 }
 
-pub(crate) fn sentence(error: &Error) -> String {
-    error.summary().chars().take(SENTENCE_CHARS_MAX).collect()
+/// Converts an error. The hints of retriable errors are dropped, because they tell the user of a
+/// command to try again.
+pub(crate) fn failed(error: Error) -> Failure {
+    Failure {
+        cause: error.summary().chars().take(SENTENCE_CHARS_MAX).collect(),
+        hint: error.hint.clone().filter(|_| !error.is_retriable()),
+        ..error.into()
+    }
+}
+
+/// Returns the failure of a partition that waits for its source.
+pub(crate) fn retrying(cause: impl Into<String>) -> Failure {
+    Failure {
+        kind: FailureKind::Transient,
+        id: Reason::LinkLagging.id(),
+        cause: cause.into(),
+        hint: None,
+    }
+}
+
+/// Returns the failure of a copy that stays as it is until an operator acts.
+pub(crate) fn stopped(cause: impl Into<String>, hint: impl Into<String>) -> Failure {
+    Failure {
+        kind: FailureKind::Permanent,
+        id: Reason::LinkStopped.id(),
+        cause: cause.into(),
+        hint: Some(hint.into()),
+    }
 }

@@ -1,29 +1,37 @@
-//! Runs the links on one broker. Each link has a planner thread, a copier thread for each source
-//! broker that leads a needed partition, and a metadata sync thread, which is active on only one
-//! broker of the cluster.
+//! Runs the links on one broker. Each link has these jobs: a planner, a copier for each source
+//! broker that leads a needed partition, a metadata sync, which is active on only one broker of the
+//! cluster, and a monitor, which reports to the board. A promoted link has only the monitor.
 //!
-//! Without links there are no threads. No progress is stored on disk: a copy resumes at the end of
-//! its log. The threads are never joined, so a hung source does not delay shutdown.
+//! No progress is stored on disk: a copy resumes at the end of its log.
 
 mod copier;
 mod metadata_sync;
+mod monitor;
 mod planner;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use ottla_client::cluster::offsets::At;
 use ottla_client::cluster::{ClientOptions, Cluster};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
-use ottla_client::values::epoch_ms;
-use ottla_protocol::types::TopicId;
-use parking_lot::{Condvar, Mutex};
+use ottla_platform::{Signal, now, wall_ms};
+use ottla_protocol::types::{BrokerId, TopicId};
+use ottla_service::{
+    Board, Context, CopyKind, Failure, FailureKind, Job, JobHandle, Lane, Next, Reporter,
+};
+use parking_lot::Mutex;
 
 use crate::definition::{Link, State};
 use crate::layout::{Layout, LocalTopic};
 use crate::report::{Health, Line, Progress};
+use copier::Share;
+use planner::Remote;
+
+/// The delay between the steps of a job whose link is not following.
+const IDLE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The maximum delay between a record's time and its becoming readable at the source, by this
 /// broker's clock.
@@ -34,8 +42,8 @@ pub trait Node: Send + Sync {
     fn id(&self) -> i32;
     /// The limit on one Fetch response of a source broker.
     fn fetch_bytes_max(&self) -> usize;
-    /// Returns true on exactly one live broker of the cluster.
-    fn runs_metadata_sync(&self) -> bool;
+    fn board(&self) -> Board;
+    fn live_brokers(&self) -> Vec<BrokerId>;
     fn link_names(&self) -> Vec<String>;
     fn link(&self, name: &str) -> Option<Link>;
     /// Returns the topics whose `ottla.mirror.of` names this link.
@@ -54,7 +62,7 @@ pub trait Node: Send + Sync {
 pub struct Links {
     node: Arc<dyn Node>,
     /// The running links. `None` once the broker is stopping.
-    runs: Mutex<Option<BTreeMap<String, Arc<Run>>>>,
+    runs: Mutex<Option<BTreeMap<String, Started>>>,
 }
 
 impl Links {
@@ -63,13 +71,16 @@ impl Links {
         Links { node, runs }
     }
 
-    /// Starts new links, and wakes the threads of the existing ones.
+    /// Starts new links, and wakes the jobs of the existing ones.
     pub fn look_again(&self) {
         let Some(runs) = &mut *self.runs.lock() else {
             return;
         };
-        runs.values().for_each(|run| run.wake());
-        runs.retain(|_, run| run.stored().is_some());
+        runs.retain(|_, started| started.run.stored().is_some());
+        for started in runs.values() {
+            started.monitor.wake();
+            started.run.for_each_job(JobHandle::wake);
+        }
         for name in self.node.link_names() {
             if let Some(link) = self.node.link(&name) {
                 runs.entry(name)
@@ -79,19 +90,13 @@ impl Links {
     }
 
     pub fn stop(&self) {
-        for (_, run) in self.runs.lock().take().into_iter().flatten() {
-            run.is_stopped.store(true, Ordering::SeqCst);
-            run.wake();
-        }
+        *self.runs.lock() = None;
     }
 
     fn all(&self) -> Vec<Arc<Run>> {
-        self.runs
-            .lock()
-            .iter()
-            .flat_map(BTreeMap::values)
-            .cloned()
-            .collect()
+        let runs = self.runs.lock();
+        let all = runs.iter().flat_map(BTreeMap::values);
+        all.map(|started| Arc::clone(&started.run)).collect()
     }
 
     pub fn report(&self, name: &str) -> Vec<String> {
@@ -136,46 +141,89 @@ impl Links {
     }
 }
 
-/// The state shared by the threads of one link. No lock is held while another is acquired.
+/// Stops a link's jobs when it is dropped.
+struct Started {
+    run: Arc<Run>,
+    monitor: JobHandle,
+}
+
+impl Drop for Started {
+    fn drop(&mut self) {
+        self.run.is_stopped.store(true, Ordering::SeqCst);
+        self.run.stop_jobs();
+    }
+}
+
+/// The jobs of a link that send requests.
+struct Jobs {
+    planner: JobHandle,
+    metadata_sync: JobHandle,
+    copiers: BTreeMap<Remote, JobHandle>,
+}
+
+/// Starts a job in a lane of its own, so that it waits for no other link or source broker.
+fn start_alone(thread_name: &'static str, reporter: Reporter, job: impl Job) -> JobHandle {
+    Lane::new(thread_name, 1).start(reporter, job)
+}
+
+/// The state shared by the jobs of one link. None of its locks is held while another is acquired.
 struct Run {
     node: Arc<dyn Node>,
     name: String,
     created_ms: i64,
     is_stopped: AtomicBool,
     writers: AtomicUsize,
+    /// `None` once the link has ended.
+    jobs: Mutex<Option<Jobs>>,
+    /// The partitions of each copier.
+    shares: Mutex<BTreeMap<Remote, Share>>,
     progress: Mutex<BTreeMap<At, Progress>>,
     sync_report: Mutex<Vec<Line>>,
     /// The last known addresses of the source's brokers.
     addresses: Mutex<BTreeSet<String>>,
-    wake_count: Mutex<u64>,
-    wakeup: Condvar,
 }
 
 impl Run {
-    fn start(node: &Arc<dyn Node>, link: Link) -> Arc<Run> {
+    fn start(node: &Arc<dyn Node>, link: Link) -> Started {
         let run = Arc::new(Run {
             node: Arc::clone(node),
             name: link.name,
             created_ms: link.created_ms,
             is_stopped: AtomicBool::new(false),
             writers: AtomicUsize::new(0),
+            jobs: Mutex::default(),
+            shares: Mutex::default(),
             progress: Mutex::default(),
             sync_report: Mutex::default(),
             addresses: Mutex::default(),
-            wake_count: Mutex::new(0),
-            wakeup: Condvar::new(),
         });
-        run.spawn("link-planner", planner::run);
-        run.spawn("link-steward", |run| metadata_sync::run(run));
-        run
+        if !link.state.has_ended() {
+            // The lock is taken first, because the planner adds its copiers to these jobs.
+            let mut jobs = run.jobs.lock();
+            *jobs = Some(Jobs {
+                planner: planner::start(&run),
+                metadata_sync: metadata_sync::start(&run),
+                copiers: BTreeMap::new(),
+            });
+        }
+        let monitor = monitor::start(&run);
+        Started { run, monitor }
     }
 
-    fn spawn(self: &Arc<Run>, name: &str, work: impl FnOnce(&Arc<Run>) + Send + 'static) {
-        let run = Arc::clone(self);
-        let thread = std::thread::Builder::new().name(name.to_owned());
-        if let Err(error) = thread.spawn(move || work(&run)) {
-            tracing::error!(link = self.name, %error, "could not start a thread for a link; restart the broker");
+    fn reporter(&self, duty: &'static str, name: &str) -> Reporter {
+        self.node.board().reporter(CopyKind::Link, duty, name)
+    }
+
+    fn for_each_job(&self, action: impl Fn(&JobHandle)) {
+        if let Some(jobs) = &*self.jobs.lock() {
+            action(&jobs.planner);
+            action(&jobs.metadata_sync);
+            jobs.copiers.values().for_each(action);
         }
+    }
+
+    fn stop_jobs(&self) {
+        *self.jobs.lock() = None;
     }
 
     fn stored(&self) -> Option<Link> {
@@ -184,7 +232,7 @@ impl Run {
             .filter(|link| link.created_ms == self.created_ms)
     }
 
-    /// Returns the current definition of the link, or `None` if its threads must exit.
+    /// Returns the current definition of the link, or `None` if it has ended.
     fn link(&self) -> Option<Link> {
         let is_stopped = self.is_stopped.load(Ordering::SeqCst);
         self.stored()
@@ -208,35 +256,38 @@ impl Run {
         outcome
     }
 
-    fn wake(&self) {
-        *self.wake_count.lock() += 1;
-        self.wakeup.notify_all();
-    }
-
-    /// Calls `step` repeatedly until the link ends or `step` returns `None`. Between calls, waits
-    /// for the pause that `step` returned, or until a configuration changes.
-    fn repeat(&self, mut step: impl FnMut(&Link) -> Option<Duration>) {
-        loop {
-            let seen_count = *self.wake_count.lock();
-            let Some(pause) = self.link().and_then(|link| step(&link)) else {
-                return;
-            };
-            if !pause.is_zero() {
-                self.wakeup.wait_while_for(
-                    &mut self.wake_count.lock(),
-                    |wake_count| *wake_count == seen_count,
-                    pause,
-                );
-            }
+    /// Runs one step of a job, which returns the delay before the next. While the link is
+    /// following, a failure is reported, and so is a step that takes longer than `time_max`.
+    fn step(
+        &self,
+        context: &Context,
+        time_max: Duration,
+        step: impl FnOnce(&Link) -> Result<Duration, Failure>,
+    ) -> Result<Next, Failure> {
+        let Some(link) = self.link() else {
+            return Ok(Next::Idle(IDLE_INTERVAL));
+        };
+        if link.state != State::Following {
+            return Ok(Next::Idle(step(&link).unwrap_or(IDLE_INTERVAL)));
         }
+        context.reporter.set_deadline(Some(now() + time_max));
+        step(&link).map(Next::Succeeded)
     }
 
     fn note<T>(&self, at: &At, change: impl FnOnce(&mut Progress) -> T) -> Option<T> {
         self.progress.lock().get_mut(at).map(change)
     }
 
-    fn fail(&self, at: &At, health: Health, cause: &str) {
-        let is_new = self.note(at, |progress| progress.fail(health, cause, now_ms()));
+    fn fail(&self, at: &At, failure: &Failure) {
+        let cause = &failure.cause;
+        let health = match failure.kind {
+            FailureKind::Permanent => Health::Stopped,
+            FailureKind::Transient | FailureKind::Store => Health::Retrying,
+        };
+        let is_new = self.note(at, |progress| {
+            progress.failure = Some(failure.clone());
+            progress.fail(health, cause, wall_ms())
+        });
         if is_new == Some(true) && health == Health::Stopped {
             let link = &self.name;
             let (topic, partition) = at;
@@ -251,7 +302,8 @@ impl Run {
     }
 
     fn reported(&self) -> Vec<Progress> {
-        let (all, now_ms) = (self.progress.lock(), now_ms());
+        let all = self.progress.lock();
+        let now_ms = wall_ms();
         all.values().map(|one| one.reported(now_ms)).collect()
     }
 
@@ -274,21 +326,29 @@ impl Run {
         let options = self.node.source_options(link)?;
         let mut addresses = self.addresses.lock().clone();
         addresses.extend(options.bootstrap.iter().cloned());
-        let (sender, answers) = std::sync::mpsc::channel();
+        let answers = Arc::new(Mutex::new(VecDeque::new()));
+        let answered = Arc::new(Signal::default());
+        let mut asked = 0;
         for address in addresses {
-            let sender = sender.clone();
-            let bootstrap = vec![address];
             let options = ClientOptions {
-                bootstrap,
+                bootstrap: vec![address],
                 ..options.clone()
             };
-            let ask = move || drop(sender.send(Cluster::connect(options).and_then(with_layout)));
+            let answers = Arc::clone(&answers);
+            let answered = Arc::clone(&answered);
+            let ask = move || {
+                let answer = Cluster::connect(options).and_then(with_layout);
+                answers.lock().push_back(answer);
+                answered.notify();
+            };
             // If the thread cannot be started, that address simply produces no result.
-            let _ = std::thread::Builder::new().spawn(ask);
+            asked += u64::from(ottla_platform::spawn("link-search", ask).is_ok());
         }
-        drop(sender);
         let mut others = Vec::new();
-        for answer in answers {
+        for taken in 0..asked {
+            answered.wait(taken, None);
+            let answer = answers.lock().pop_front();
+            let answer = answer.expect("each notification follows an answer");
             match answer {
                 Ok(seen) if seen.1.wrong_cluster(link).is_none() => return Ok(seen),
                 other => others.push(other),
@@ -313,8 +373,4 @@ impl Run {
 fn with_layout(mut source: Cluster) -> Outcome<(Cluster, Layout)> {
     let layout = source.metadata(None, false)?.into();
     Ok((source, layout))
-}
-
-fn now_ms() -> i64 {
-    epoch_ms(SystemTime::now())
 }

@@ -65,7 +65,7 @@ fn a_marked_topic_outside_of_the_pattern_is_not_copied() {
         source.stops(&link, &copy)
     };
     assert_eq!(stops("public-news"), None);
-    assert!(stops("team-salaries").is_some_and(|why| why.contains("--topics")));
+    assert!(stops("team-salaries").is_some_and(|why| why.cause.contains("--topics")));
 }
 
 proptest! {

@@ -38,6 +38,7 @@ pub fn create(
              that user lacks {right}"
         ));
     }
+    link.created_ms = ottla_platform::wall_ms();
     link.source_cluster_id.clone_from(&theirs.cluster_id);
     stored::replace(here, name, &link.first_keys(), true)?;
     let mut clusters = ClusterPair {

@@ -5,13 +5,13 @@
 //! command reports the same result.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
 
 use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::Leaders;
 use ottla_client::configuration::{self, Resource};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::mirror::MIRROR_OF;
+use ottla_platform::{elapsed, now, sleep};
 
 use super::status::{POLL_INTERVAL, fresh_round, halt, status};
 use super::{state, stored};
@@ -104,7 +104,7 @@ fn catch_up(here: &mut Cluster, name: &str) -> Outcome<bool> {
 fn reach_ends(here: &mut Cluster, name: &str, round: i64) -> Outcome {
     let mut goals = BTreeMap::new();
     let mut before = Vec::new();
-    let mut moved_at = Instant::now();
+    let mut moved_at = now();
     loop {
         let status = status(here, name)?;
         let mut short = Vec::new();
@@ -123,8 +123,8 @@ fn reach_ends(here: &mut Cluster, name: &str, round: i64) -> Outcome {
         };
         if short != before {
             before = short;
-            moved_at = Instant::now();
-        } else if moved_at.elapsed() >= here.timeout() {
+            moved_at = now();
+        } else if elapsed(moved_at) >= here.timeout() {
             let cause = status
                 .last_error()
                 .unwrap_or("no records were copied within --timeout");
@@ -133,7 +133,7 @@ fn reach_ends(here: &mut Cluster, name: &str, round: i64) -> Outcome {
                 &format!("{topic}-{partition} is behind: {cause}"),
             ));
         }
-        std::thread::sleep(POLL_INTERVAL);
+        sleep(POLL_INTERVAL);
     }
 }
 

@@ -1,11 +1,12 @@
 //! Merges the reports of all brokers into a link's status, and waits for a given status.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::LATEST;
 use ottla_client::error::Outcome;
+use ottla_platform::{now, sleep};
 
 use super::stored;
 use crate::definition::{Link, ROUND, State};
@@ -127,17 +128,17 @@ fn collect_reports(here: &mut Cluster, status: &mut Status) -> Outcome {
 }
 
 fn wait(here: &mut Cluster, name: &str, until: impl Fn(&Status) -> bool) -> Outcome<Status> {
-    let give_up_at = Instant::now() + here.timeout().max(WAIT_TIMEOUT_MIN);
+    let give_up_at = now() + here.timeout().max(WAIT_TIMEOUT_MIN);
     loop {
         let status = status(here, name)?;
         if until(&status) {
             return Ok(status);
         }
-        if Instant::now() >= give_up_at {
+        if now() >= give_up_at {
             let what = format!("timed out waiting for the brokers to report on link \"{name}\"");
             return Err(stored::timed_out(what));
         }
-        std::thread::sleep(POLL_INTERVAL);
+        sleep(POLL_INTERVAL);
     }
 }
 

@@ -4,25 +4,27 @@
 mod check;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::{At, Leaders};
 use ottla_client::error::Outcome;
 use ottla_client::mirror::{BatchRange, Limits};
+use ottla_platform::{now, wall_ms};
 use ottla_protocol::types::TopicId;
-use parking_lot::Mutex;
+use ottla_service::{Context, Failure, Job, JobHandle, Next};
 
 use super::planner::Remote;
-use super::{Run, now_ms};
+use super::{IDLE_INTERVAL, Run};
 use crate::definition::{Link, State};
 use crate::follow;
 use crate::layout::{Leader, LocalTopic};
-use crate::report::{Health, sentence};
+use crate::report::failed;
 
 const POLL: Duration = Duration::from_millis(500);
-const PAUSED_POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// A fetch may wait a minute for the source's quota.
+const STEP_TIME_MAX: Duration = Duration::from_secs(120);
 /// Limits that fetch a single batch. A broker returns the first batch whole, regardless of the
 /// limit.
 const ONE_BATCH: Limits = Limits {
@@ -43,8 +45,8 @@ struct FetchState {
     checked: Option<Leader>,
 }
 
-struct Copier<'a> {
-    run: &'a Run,
+struct Copier {
+    run: Arc<Run>,
     broker: i32,
     source: Cluster,
     here: Cluster,
@@ -55,34 +57,60 @@ struct Copier<'a> {
     round: i64,
     /// When the last fetch was sent.
     asked_ms: i64,
+    /// Whether the last response was cut off by its size limits. Partitions without records in it
+    /// are then only waiting for their turn.
+    is_response_full: bool,
 }
 
-pub(super) fn run(run: &Run, remote: &Remote, share: &Weak<Mutex<Share>>) {
-    let mut kept = None;
-    run.repeat(|link| {
-        let share = share.upgrade()?.lock().clone();
-        let copier = kept
-            .take()
-            .map_or_else(|| Copier::connect(run, link, remote), Ok);
-        match copier.and_then(|mut copier| copier.copy_once(link, &share).map(|()| copier)) {
-            Ok(copier) => {
-                let pause = match link.state {
-                    State::Following if copier.states.is_empty() => POLL,
-                    State::Following => Duration::ZERO,
-                    _ => PAUSED_POLL_INTERVAL,
-                };
-                kept = Some(copier);
-                Some(pause)
-            }
-            Err(error) => {
-                let cause = sentence(&error);
-                share
-                    .keys()
-                    .for_each(|at| run.fail(at, Health::Retrying, &cause));
-                Some(POLL)
-            }
-        }
-    });
+struct CopierJob {
+    run: Arc<Run>,
+    remote: Remote,
+    /// `None` after a failure, so that the next step connects again.
+    copier: Option<Copier>,
+}
+
+pub(super) fn start(run: &Arc<Run>, remote: &Remote) -> JobHandle {
+    let job = CopierJob {
+        run: Arc::clone(run),
+        remote: remote.clone(),
+        copier: None,
+    };
+    let name = format!("{} from broker {}", run.name, remote.0);
+    super::start_alone("link-copier", run.reporter("copying records", &name), job)
+}
+
+impl Job for CopierJob {
+    fn step(&mut self, context: &Context) -> Result<Next, Failure> {
+        let run = Arc::clone(&self.run);
+        let share = run.shares.lock().get(&self.remote).cloned();
+        let Some(share) = share else {
+            return Ok(Next::Idle(POLL));
+        };
+        run.step(context, STEP_TIME_MAX, |link| {
+            let copied = self.copy(link, &share).map_err(failed);
+            copied.inspect_err(|failure| share.keys().for_each(|at| run.fail(at, failure)))
+        })
+    }
+
+    fn retry_delay_max(&self) -> Duration {
+        POLL
+    }
+}
+
+impl CopierJob {
+    /// Copies once, and returns the delay before the next fetch.
+    fn copy(&mut self, link: &Link, share: &Share) -> Outcome<Duration> {
+        let connect = || Copier::connect(&self.run, link, &self.remote);
+        let mut copier = self.copier.take().map_or_else(connect, Ok)?;
+        copier.copy_once(link, share)?;
+        let delay = match link.state {
+            State::Following if copier.states.is_empty() => POLL,
+            State::Following => Duration::ZERO,
+            _ => IDLE_INTERVAL,
+        };
+        self.copier = Some(copier);
+        Ok(delay)
+    }
 }
 
 fn all_on<'a>(broker: i32, partitions: impl IntoIterator<Item = &'a At>) -> Leaders {
@@ -100,12 +128,12 @@ fn has_own_retention(link: &Link, topic: &LocalTopic) -> bool {
     follow::own(&topic.settings, record).any(|(key, _)| key.starts_with("retention."))
 }
 
-impl<'a> Copier<'a> {
-    fn connect(run: &'a Run, link: &Link, (broker, address): &Remote) -> Outcome<Copier<'a>> {
+impl Copier {
+    fn connect(run: &Arc<Run>, link: &Link, (broker, address): &Remote) -> Outcome<Copier> {
         let mut options = run.node.source_options(link)?;
         options.bootstrap = vec![address.clone()];
         Ok(Copier {
-            run,
+            run: Arc::clone(run),
             broker: *broker,
             source: Cluster::connect_inside(*broker, options)?,
             here: run.node.connect()?,
@@ -113,13 +141,16 @@ impl<'a> Copier<'a> {
             backing_off: BTreeMap::new(),
             round: link.round,
             asked_ms: 0,
+            is_response_full: false,
         })
     }
 
     fn copy_once(&mut self, link: &Link, share: &Share) -> Outcome {
         self.init_states(share);
-        self.asked_ms = now_ms();
+        self.asked_ms = wall_ms();
         let fetched = self.fetch(link);
+        let is_cut_off = |range: &BatchRange| !range.is_empty() && range.end < range.high_watermark;
+        self.is_response_full = fetched.values().flatten().any(is_cut_off);
         let is_quiet = |at: &At, range: &BatchRange| {
             let start = self.start_of_copy(link, &share[at], at, range);
             let marks = (start, range.high_watermark);
@@ -143,7 +174,7 @@ impl<'a> Copier<'a> {
         for (at, fetched) in changed {
             match self.check(link, &layout, &at, &share[&at], fetched) {
                 Ok(range) => drop(sound.insert(at, range)),
-                Err(check::CheckFailure(health, cause)) => self.back_off(&at, health, &cause),
+                Err(check::CheckFailure(failure)) => self.back_off(&at, &failure),
             }
         }
         self.write(link, share, &sound);
@@ -151,7 +182,7 @@ impl<'a> Copier<'a> {
     }
 
     fn init_states(&mut self, share: &Share) {
-        let now = Instant::now();
+        let now = now();
         self.backing_off.retain(|_, until| *until > now);
         self.states
             .retain(|at, state| share.get(at).is_some_and(|it| it.id == state.topic_id));
@@ -175,7 +206,7 @@ impl<'a> Copier<'a> {
                         },
                     );
                 }
-                Err(error) => self.back_off(&at, Health::Retrying, &sentence(&error)),
+                Err(error) => self.back_off(&at, &failed(error)),
             }
         }
     }
@@ -218,7 +249,7 @@ impl<'a> Copier<'a> {
     }
 
     fn write(&mut self, link: &Link, share: &Share, ranges: &BTreeMap<At, BatchRange>) {
-        let run = self.run;
+        let run = Arc::clone(&self.run);
         let leaders = all_on(run.node.id(), ranges.keys());
         let mut to_write = ranges.clone();
         for (at, range) in &mut to_write {
@@ -234,7 +265,7 @@ impl<'a> Copier<'a> {
                         }
                         self.advance(&at, range);
                     }
-                    Err(error) => self.back_off(&at, Health::Retrying, &sentence(&error)),
+                    Err(error) => self.back_off(&at, &failed(error)),
                 }
             }
             Ok(())
@@ -247,7 +278,7 @@ impl<'a> Copier<'a> {
         for (at, held) in ranges {
             run.note(at, |one| {
                 one.is_watched &= held.is_empty();
-                one.advance(held.from, held.high_watermark, None, now_ms());
+                one.advance(held.from, held.high_watermark, None, wall_ms());
             });
         }
     }
@@ -263,18 +294,21 @@ impl<'a> Copier<'a> {
         }
         let stamp_ms = range.headers().last().map(|header| header.max_timestamp);
         self.run.note(at, |progress| {
-            progress.advance(end, high_watermark, stamp_ms, now_ms());
+            progress.advance(end, high_watermark, stamp_ms, wall_ms());
             progress.round = self.round;
             if end >= high_watermark {
                 progress.copied_ms = Some(self.asked_ms);
                 progress.is_watched = true;
             }
+            if end >= high_watermark || self.is_response_full {
+                progress.moved_at = Some(now());
+            }
         });
     }
 
-    fn back_off(&mut self, at: &At, health: Health, cause: &str) {
+    fn back_off(&mut self, at: &At, failure: &Failure) {
         self.states.remove(at);
-        self.backing_off.insert(at.clone(), Instant::now() + POLL);
-        self.run.fail(at, health, cause);
+        self.backing_off.insert(at.clone(), now() + POLL);
+        self.run.fail(at, failure);
     }
 }

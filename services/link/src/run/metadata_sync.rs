@@ -7,7 +7,8 @@
 mod groups;
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_client::cluster::offsets::Leaders;
 use ottla_client::cluster::{Cluster, accepted};
@@ -15,21 +16,26 @@ use ottla_client::configuration::{self, Resource, SOURCE_TOPIC};
 use ottla_client::error::Outcome;
 use ottla_client::mirror::MIRROR_OF;
 use ottla_client::topics;
+use ottla_platform::{elapsed, now};
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::messages::describe_configs_response::DescribeConfigsResult;
+use ottla_protocol::types::BrokerId;
+use ottla_service::{Context, Failure, Job, JobHandle, Next, pick_owner};
 
 use super::Run;
 use crate::admin::stored;
 use crate::definition::{FOLLOWED_PREFIX, Keys, Link, State, mark};
 use crate::follow;
 use crate::layout::{Layout, LocalTopic, Topic};
-use crate::report::{Line, Round, sentence};
+use crate::report::{Line, Round, failed};
 use groups::CommittedByLink;
 
 const TOPICS_PER_REQUEST: usize = 50;
 const RECORDS_PER_REQUEST: usize = 500;
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// A round sends several requests for each of the source's groups.
+const ROUND_TIME_MAX: Duration = Duration::from_secs(600);
 
 struct MetadataSync<'a> {
     run: &'a Run,
@@ -37,85 +43,103 @@ struct MetadataSync<'a> {
     source: Cluster,
     here: Cluster,
     notes: Vec<String>,
-    last_error: Option<String>,
+    first_failure: Option<Failure>,
     /// The pending updates to the link's metadata keys from this round.
     records: Vec<(String, Option<String>)>,
 }
 
-pub(super) fn run(run: &Run) {
-    let mut kept_source = None;
-    let mut kept_here = None;
-    let mut put = CommittedByLink::new();
-    let mut logged_error = None;
-    run.repeat(|link| {
-        if !run.node.runs_metadata_sync() || link.state != State::Following {
-            let runs_metadata_sync = run.node.runs_metadata_sync();
-            run.sync_report
-                .lock()
-                .retain(|line| runs_metadata_sync && matches!(line, Line::Note(_)));
-            return Some(PAUSE_MIN);
-        }
-        let mut round = Round {
-            number: link.round,
-            ..Round::default()
-        };
-        let mut notes = Vec::new();
-        let mut pause = PAUSE_MIN;
-        let here = kept_here.take().map_or_else(|| run.node.connect(), Ok);
-        match (run.source_metadata(link, kept_source.take()), here) {
-            (Err(error), _) => {
-                round.is_source_gone = error.is_unavailable();
-                round.last_error = Some(sentence(&error));
-            }
-            (Ok((_, layout)), _) if let Some(cause) = layout.wrong_cluster(link) => {
-                round.is_source_gone = true;
-                round.last_error = Some(cause);
-            }
-            (_, Err(error)) => round.last_error = Some(sentence(&error)),
-            (Ok((source, layout)), Ok(here)) => {
-                round.has_reached_source = true;
-                let began = Instant::now();
-                let mut metadata_sync = MetadataSync {
-                    run,
-                    link,
-                    source,
-                    here,
-                    notes,
-                    last_error: None,
-                    records: Vec::new(),
-                };
-                let outcome = metadata_sync.round(&layout, &mut put);
-                metadata_sync.record_failure(outcome);
-                notes = metadata_sync.notes;
-                round.last_error = metadata_sync.last_error;
-                kept_source = Some(metadata_sync.source);
-                kept_here = Some(metadata_sync.here);
-                // Pause for as long as the round took, so that thousands of groups are not queried
-                // continuously.
-                pause = began.elapsed().clamp(PAUSE_MIN, PAUSE_MAX);
-            }
-        }
-        if run.link()?.state != State::Following {
-            return Some(PAUSE_MIN);
-        }
-        report(run, round, notes, &mut logged_error);
-        Some(pause)
-    });
+struct SyncJob {
+    run: Arc<Run>,
+    source: Option<Cluster>,
+    here: Option<Cluster>,
+    put: CommittedByLink,
+    /// As long as the last round took, so that thousands of groups are not queried continuously.
+    pause: Duration,
 }
 
-fn report(run: &Run, round: Round, notes: Vec<String>, logged_error: &mut Option<String>) {
-    if let Some(cause) = round
-        .last_error
-        .as_ref()
-        .filter(|_| round.last_error != *logged_error)
-    {
-        tracing::warn!(
-            link = run.name,
-            cause,
-            "a link's metadata sync failed; retrying"
-        );
+pub(super) fn start(run: &Arc<Run>) -> JobHandle {
+    let job = SyncJob {
+        run: Arc::clone(run),
+        source: None,
+        here: None,
+        put: CommittedByLink::new(),
+        pause: PAUSE_MIN,
+    };
+    let reporter = run.reporter("copying topics, settings and groups", &run.name);
+    super::start_alone("link-metadata", reporter, job)
+}
+
+impl Job for SyncJob {
+    fn step(&mut self, context: &Context) -> Result<Next, Failure> {
+        let run = Arc::clone(&self.run);
+        run.step(context, ROUND_TIME_MAX, |link| {
+            self.pause = PAUSE_MIN;
+            let owner = pick_owner([], &run.node.live_brokers());
+            let is_owner = owner == Some(BrokerId(run.node.id()));
+            if !is_owner || link.state != State::Following {
+                let mut lines = run.sync_report.lock();
+                lines.retain(|line| is_owner && matches!(line, Line::Note(_)));
+                return Ok(PAUSE_MIN);
+            }
+            let mut round = Round {
+                number: link.round,
+                ..Round::default()
+            };
+            let mut notes = Vec::new();
+            let outcome = self.sync(link, &mut round, &mut notes);
+            if run.link().is_none_or(|link| link.state != State::Following) {
+                return Ok(PAUSE_MIN);
+            }
+            round.last_error = outcome.as_ref().err().map(|it| it.cause.clone());
+            report(&run, round, notes);
+            outcome.map(|()| self.pause)
+        })
     }
-    logged_error.clone_from(&round.last_error);
+
+    fn retry_delay_max(&self) -> Duration {
+        self.pause
+    }
+}
+
+impl SyncJob {
+    /// Runs one round, and returns its first failure.
+    fn sync(
+        &mut self,
+        link: &Link,
+        round: &mut Round,
+        notes: &mut Vec<String>,
+    ) -> Result<(), Failure> {
+        let run = &*self.run;
+        let here = self.here.take().map_or_else(|| run.node.connect(), Ok);
+        let seen = run.source_metadata(link, self.source.take());
+        round.is_source_gone = seen.as_ref().is_err_and(|error| error.is_unavailable());
+        let (source, layout) = seen.map_err(failed)?;
+        if let Some(failure) = layout.wrong_cluster(link) {
+            round.is_source_gone = true;
+            return Err(failure);
+        }
+        let mut sync = MetadataSync {
+            run,
+            link,
+            source,
+            here: here.map_err(failed)?,
+            notes: Vec::new(),
+            first_failure: None,
+            records: Vec::new(),
+        };
+        round.has_reached_source = true;
+        let began = now();
+        let outcome = sync.round(&layout, &mut self.put);
+        sync.record_failure(outcome);
+        self.pause = elapsed(began).clamp(PAUSE_MIN, PAUSE_MAX);
+        self.source = Some(sync.source);
+        self.here = Some(sync.here);
+        *notes = sync.notes;
+        sync.first_failure.map_or(Ok(()), Err)
+    }
+}
+
+fn report(run: &Run, round: Round, notes: Vec<String>) {
     let mut lines = run.sync_report.lock();
     // If the source was not reached, keep the earlier notes: what was left out is still left out.
     lines.retain(|line| !round.has_reached_source && matches!(line, Line::Note(_)));
@@ -130,7 +154,8 @@ fn report(run: &Run, round: Round, notes: Vec<String>, logged_error: &mut Option
 impl MetadataSync<'_> {
     fn record_failure<T>(&mut self, outcome: Outcome<T>) -> Option<T> {
         if let Err(error) = &outcome {
-            self.last_error.get_or_insert_with(|| sentence(error));
+            self.first_failure
+                .get_or_insert_with(|| failed(error.clone()));
         }
         outcome.ok()
     }

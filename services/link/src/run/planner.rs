@@ -6,58 +6,93 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_client::cluster::Cluster;
-use parking_lot::Mutex;
+use ottla_client::cluster::offsets::At;
+use ottla_platform::{now, wall_ms};
+use ottla_service::{Context, Failure, Job, JobHandle, Next};
 
+use super::Run;
 use super::copier::{self, Share};
-use super::{Run, now_ms};
 use crate::definition::Link;
-use crate::layout::Layout;
-use crate::report::{Health, Progress, sentence};
+use crate::layout::{Layout, stored_stop};
+use crate::report::{Progress, failed, retrying};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const STEP_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// The id and the address of a broker of the source.
 pub(super) type Remote = (i32, String);
 
-pub(super) fn run(run: &Arc<Run>) {
-    let mut kept = None;
-    // A copier thread exits when its set of partitions is removed from this map.
-    let mut copiers: BTreeMap<Remote, Arc<Mutex<Share>>> = BTreeMap::new();
-    run.repeat(|link| {
+struct Planner {
+    run: Arc<Run>,
+    source: Option<Cluster>,
+}
+
+pub(super) fn start(run: &Arc<Run>) -> JobHandle {
+    let planner = Planner {
+        run: Arc::clone(run),
+        source: None,
+    };
+    let reporter = run.reporter("finding the source's leaders", &run.name);
+    super::start_alone("link-planner", reporter, planner)
+}
+
+impl Job for Planner {
+    fn step(&mut self, context: &Context) -> Result<Next, Failure> {
+        let run = Arc::clone(&self.run);
+        run.step(context, STEP_TIME_MAX, |link| {
+            self.plan(link).map(|()| POLL_INTERVAL)
+        })
+    }
+
+    fn retry_delay_max(&self) -> Duration {
+        POLL_INTERVAL
+    }
+}
+
+impl Planner {
+    fn plan(&mut self, link: &Link) -> Result<(), Failure> {
+        let run = &self.run;
         let led = led_here(run, link);
         if led.is_empty() {
-            copiers.clear();
-            return Some(POLL_INTERVAL);
+            assign(run, BTreeMap::new());
+            return Ok(());
         }
-        let asked_ms = now_ms();
-        match run.source_metadata(link, kept.take()) {
-            Ok((source, layout)) => {
-                note_counts(run, &led, &layout, asked_ms);
-                let shares = shares(run, link, led, &source, &layout);
-                copiers.retain(|remote, _| shares.contains_key(remote));
-                for (remote, share) in shares {
-                    let shared = copiers.entry(remote.clone()).or_default();
-                    *shared.lock() = share;
-                    if Arc::weak_count(shared) == 0 {
-                        let share = Arc::downgrade(shared);
-                        run.spawn("link-copier", move |run| copier::run(run, &remote, &share));
-                    }
-                }
-                kept = Some(source);
-            }
-            // Existing copiers may still reach their brokers, and report their own errors.
-            Err(error) => {
-                let is_given = |at| copiers.values().any(|share| share.lock().contains_key(at));
-                for (at, topic) in led.iter().filter(|(at, _)| !is_given(*at)) {
-                    match link.stopped.get(&topic.id.to_string()) {
-                        Some(cause) => run.fail(at, Health::Stopped, cause),
-                        None => run.fail(at, Health::Retrying, &sentence(&error)),
-                    }
-                }
-            }
+        let asked_ms = wall_ms();
+        let seen = run.source_metadata(link, self.source.take());
+        let (source, layout) = seen
+            .map_err(failed)
+            .inspect_err(|failure| fail_unassigned(run, link, &led, failure))?;
+        note_counts(run, &led, &layout, asked_ms);
+        assign(run, shares(run, link, led, &source, &layout));
+        self.source = Some(source);
+        Ok(())
+    }
+}
+
+/// Gives the copiers their partitions, and starts or stops copiers as needed.
+fn assign(run: &Arc<Run>, shares: BTreeMap<Remote, Share>) {
+    let remotes = Vec::from_iter(shares.keys().cloned());
+    *run.shares.lock() = shares;
+    if let Some(jobs) = &mut *run.jobs.lock() {
+        jobs.copiers.retain(|remote, _| remotes.contains(remote));
+        for remote in remotes {
+            let entry = jobs.copiers.entry(remote);
+            entry.or_insert_with_key(|remote| copier::start(run, remote));
         }
-        Some(POLL_INTERVAL)
-    });
+    }
+}
+
+/// Fails the partitions that have no copier. The copiers may still reach their brokers, and report
+/// their own errors.
+fn fail_unassigned(run: &Run, link: &Link, led: &Share, failure: &Failure) {
+    let shares = run.shares.lock().clone();
+    let is_assigned = |at: &At| shares.values().any(|share| share.contains_key(at));
+    for (at, topic) in led.iter().filter(|(at, _)| !is_assigned(at)) {
+        match link.stopped.get(&topic.id.to_string()) {
+            Some(cause) => run.fail(at, &stored_stop(&link.name, cause)),
+            None => run.fail(at, failure),
+        }
+    }
 }
 
 /// Returns the link's partitions that this broker leads, and limits the progress report to them.
@@ -73,7 +108,8 @@ fn led_here(run: &Run, link: &Link) -> Share {
     progress.retain(|at, _| led.contains_key(at));
     for at in led.keys() {
         let new = || Progress {
-            led_since_ms: now_ms(),
+            led_since_ms: wall_ms(),
+            moved_at: Some(now()),
             ..Progress::unknown(at.clone())
         };
         progress.entry(at.clone()).or_insert_with(new);
@@ -105,17 +141,14 @@ fn shares(
 ) -> BTreeMap<Remote, Share> {
     let mut shares: BTreeMap<Remote, Share> = BTreeMap::new();
     for (at, topic) in led {
-        if let Some(cause) = layout.stops(link, &topic) {
-            run.fail(&at, Health::Stopped, &cause);
+        if let Some(failure) = layout.stops(link, &topic) {
+            run.fail(&at, &failure);
         } else if let Some(leader) = layout.leader(&at) {
             let remote = (leader.broker, source.address(leader.broker).to_owned());
             shares.entry(remote).or_default().insert(at, topic);
         } else {
-            run.fail(
-                &at,
-                Health::Retrying,
-                "the partition has no leader at the source",
-            );
+            let cause = "the partition has no leader at the source";
+            run.fail(&at, &retrying(cause));
         }
     }
     shares

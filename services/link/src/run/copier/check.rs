@@ -10,26 +10,28 @@ use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::At;
 use ottla_client::error::{Error, Outcome, Reason};
 use ottla_client::mirror::BatchRange;
+use ottla_platform::wall_ms;
+use ottla_service::Failure;
 
-use super::{Copier, FetchState, ONE_BATCH, all_on, now_ms};
+use super::{Copier, FetchState, ONE_BATCH, all_on};
 use crate::admin::stored;
 use crate::compare::batches;
 use crate::definition::{Link, MISSED_PREFIX, STOPPED_PREFIX, State};
-use crate::layout::{Layout, LocalTopic};
-use crate::report::{Health, Progress, sentence};
+use crate::layout::{Layout, LocalTopic, stored_stop};
+use crate::report::{Health, Progress, failed, retrying};
 
 /// A link that has had no response from the source for this long counts as interrupted.
 const INTERRUPTION_MS: i64 = 10_000;
 
-pub(super) struct CheckFailure(pub(super) Health, pub(super) String);
+pub(super) struct CheckFailure(pub(super) Failure);
 
 impl From<Error> for CheckFailure {
     fn from(error: Error) -> CheckFailure {
-        CheckFailure(Health::Retrying, sentence(&error))
+        CheckFailure(failed(error))
     }
 }
 
-impl Copier<'_> {
+impl Copier {
     pub(super) fn check(
         &mut self,
         link: &Link,
@@ -38,22 +40,22 @@ impl Copier<'_> {
         topic: &LocalTopic,
         fetched: Outcome<BatchRange>,
     ) -> Result<BatchRange, CheckFailure> {
-        if let Some(cause) = layout.stops(link, topic) {
-            return Err(CheckFailure(Health::Stopped, cause));
+        if let Some(failure) = layout.stops(link, topic) {
+            return Err(CheckFailure(failure));
         }
         let leader = layout.leader(at).filter(|one| one.broker == self.broker);
         if leader.is_none() {
             // The broker is no longer the leader, and a follower's log may legitimately end before
             // the copy.
-            let cause = "the leader at the source has changed".to_owned();
-            return Err(CheckFailure(Health::Retrying, cause));
+            let cause = "the leader at the source has changed";
+            return Err(CheckFailure(retrying(cause)));
         }
         let FetchState { end, checked, .. } = self.states[at];
         let how = match fetched {
             Ok(range) if range.high_watermark < end => {
                 let cause =
                     format!("the source has not yet committed all records below offset {end}");
-                return Err(CheckFailure(Health::Retrying, cause));
+                return Err(CheckFailure(retrying(cause)));
             }
             Ok(range) if checked == leader || self.continues(at, end)? => {
                 self.states
@@ -114,7 +116,7 @@ impl Copier<'_> {
         range: &BatchRange,
     ) -> Result<(), CheckFailure> {
         let from = range.from;
-        let now_ms = now_ms();
+        let now_ms = wall_ms();
         let (compacted_below, purged_below) = range.compaction().unzip();
         // The source's log starts at or after the end of the copy, so none of the copy's existing
         // records remain.
@@ -180,7 +182,7 @@ impl Copier<'_> {
         known: &Progress,
         retention_ms: i64,
     ) -> Outcome<Option<(&'static str, bool)>> {
-        let now_ms = now_ms();
+        let now_ms = wall_ms();
         let in_time = now_ms.saturating_sub(retention_ms)..=now_ms;
         let is_in_time = |since_ms: Option<i64>| since_ms.is_some_and(|ms| in_time.contains(&ms));
         if !is_in_time(known.as_of_ms.max(known.fresh_ms)) {
@@ -205,7 +207,7 @@ impl Copier<'_> {
 
     fn stop<T>(&mut self, topic: &LocalTopic, cause: String) -> Result<T, CheckFailure> {
         self.store(format!("{STOPPED_PREFIX}{}", topic.id), cause.clone())?;
-        Err(CheckFailure(Health::Stopped, cause))
+        Err(CheckFailure(stored_stop(&self.run.name, &cause)))
     }
 
     /// Logs a loss. Only a topic's first loss of each kind is stored, so that a slow link does not
@@ -214,7 +216,8 @@ impl Copier<'_> {
         let key = format!("{}.{kind}", topic.id);
         let loss = format!("{}-{} {loss}", at.0, at.1);
         tracing::warn!(link = self.run.name, "{loss}");
-        self.run.fail(at, Health::Well, &loss);
+        self.run
+            .note(at, |one| one.fail(Health::Well, &loss, wall_ms()));
         if self
             .run
             .stored()
