@@ -61,6 +61,36 @@ fn soon_says(at: &str, line: &str, words: &str) -> Result<()> {
     })
 }
 
+/// Waits until health has exactly these problems of links, and returns its report.
+fn soon_has_problems(at: &str, expected: &[&str]) -> Result<String> {
+    let ids = ["failing", "missed_records", "overdue", "paused"];
+    eventually(|| {
+        let output = attempt(at, "cluster health -o json")?;
+        let has = |id: &&str| output.stdout.contains(&format!("\"link_{id}\""));
+        let found = Vec::from_iter(ids.into_iter().filter(has));
+        let is_healthy = expected.iter().all(|id| *id == "paused");
+        ensure!(
+            found == expected && output.status.success() == is_healthy,
+            "expected {expected:?}: {}",
+            output.all()
+        );
+        Ok(output.stdout)
+    })
+}
+
+/// Returns the gaps in a link's status, each as `TOPIC START..END`.
+fn gaps(at: &str, link: &str) -> Result<Vec<String>> {
+    let status = json(at, &format!("link status {link}"))?;
+    let all = status["gaps"].as_array().context("no gaps in the status")?;
+    let mut gaps = Vec::from_iter(all.iter().map(|gap| {
+        let topic = gap["topic"].as_str().unwrap_or_default();
+        let offsets = &gap["offsets"];
+        format!("{topic} {}..{}", offsets["start"], offsets["end"])
+    }));
+    gaps.sort();
+    Ok(gaps)
+}
+
 type Batches = Vec<Vec<u8>>;
 
 /// Returns the start and end offsets of partition 0, and its non-empty batches without their leader
@@ -513,6 +543,8 @@ fn markers_and_tombstones_that_compaction_took_first_are_not_missed_silently() -
         notes.contains("keys-0 may lack tombstones") && !notes.contains("patient"),
         "{notes}"
     );
+    let health = soon_has_problems(b, &["failing", "missed_records"])?;
+    assert!(health.contains("keys-0"), "{health}");
     ottla(a, "topic config deals --set delete.retention.ms=3600000")?;
     ottla(b, "topic delete deals --yes")?;
     soon_says(b, "consume deals -e --read-committed", "new")
@@ -597,6 +629,130 @@ fn a_promotion_names_what_was_left_out_or_missed_long_before() -> Result<()> {
         );
         assert!(!said.contains("everything"), "{said}");
     }
+    Ok(())
+}
+
+#[test]
+fn health_names_a_stopped_topic_and_a_dead_source_until_the_link_is_paused_or_promoted()
+-> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let source = Broker::start(quick(Settings::new(folder.path())?))?;
+    let copy = Broker::start_ours(quick)?;
+    let (a, b) = (&source.bootstrap().to_owned(), copy.bootstrap());
+    ottla(a, "topic create gone kept -p 1; produce gone a")?;
+    ottla(b, &format!("link create l --from {a} --topics .*"))?;
+    soon_equal(a, b, "gone")?;
+    soon_has_problems(b, &[])?;
+
+    ottla(a, "topic delete gone --yes")?;
+    let release = "topic config gone --reset ottla.mirror.of";
+    soon_says(b, "cluster health -o json", release)?;
+    let health = soon_has_problems(b, &["failing"])?;
+    assert!(health.contains("l/gone") && !health.contains("l/kept"));
+    assert!(health.contains("was deleted at the source"), "{health}");
+    ottla(b, release)?;
+    soon_has_problems(b, &[])?;
+
+    source.kill()?;
+    for words in ["l/kept", "copying topics, settings and groups"] {
+        soon_says(b, "cluster health -o json", words)?;
+    }
+    ottla(b, "link pause l")?;
+    soon_has_problems(b, &["paused"])?;
+    ottla(b, "link resume l")?;
+    soon_has_problems(b, &["failing"])?;
+    ottla(b, "link promote l --now")?;
+    soon_has_problems(b, &[]).map(drop)
+}
+
+#[test]
+fn missed_records_are_reported_after_a_failover_a_new_link_and_a_promotion() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let source = Broker::start_ours(quick)?;
+    let mut copy = Cluster::start(folder.path(), 3)?;
+    let (a, b) = (source.bootstrap(), &copy.bootstrap.clone());
+    ottla(
+        a,
+        "topic create empty old t -p 1; produce t a; produce old a b c;
+        topic trim old --before 2 --yes",
+    )?;
+    ottla(b, &format!("link create l --from {a} --topics .*"))?;
+    soon_says(b, "consume t -e", "a")?;
+    ottla(b, "link pause l")?;
+    ottla(
+        a,
+        "produce t b c d; topic trim t --before 3 --yes;
+        produce empty a b c; topic trim empty --before 2 --yes",
+    )?;
+    soon_has_problems(b, &["missed_records", "paused"])?;
+    ottla(b, "link resume l")?;
+    for topic in ["empty", "old", "t"] {
+        let expected = client::watermarks(a, topic, 0)?;
+        eventually(|| {
+            ensure!(client::watermarks(b, topic, 0)? == expected, "{topic}");
+            Ok(())
+        })?;
+    }
+    let missed = ["empty 0..2", "t 1..3"];
+    assert_eq!(gaps(b, "l")?, missed);
+
+    let leader = copy.places("t")?[0].leader;
+    copy.take(leader)?.kill()?;
+    copy.wait_until_replaced(leader, "t")?;
+    copy.begin(leader)?;
+    copy.wait_until_whole("t")?;
+    eventually(|| {
+        let health = copy.broker(leader)?.http_get("/health")?.1;
+        ensure!(health.contains("link_missed_records"), "{health}");
+        Ok(())
+    })?;
+
+    let again = format!("link delete l; link create again --from {a} --topics .*");
+    ottla(b, &again)?;
+    assert_eq!(gaps(b, "again")?, missed);
+    let promoted = attempt(b, "link promote again")?;
+    let said = promoted.all();
+    assert!(promoted.status.success(), "{said}");
+    assert!(said.contains("removed offsets 1 to 2"), "{said}");
+    assert!(!said.contains("everything"), "{said}");
+    soon_has_problems(b, &["missed_records"])?;
+    eventually(|| {
+        ottla(b, "cluster acknowledge-losses; cluster health")?;
+        Ok(())
+    })?;
+    assert_eq!(gaps(b, "again")?, missed);
+    Ok(())
+}
+
+#[test]
+fn a_loss_ends_when_the_copy_would_have_removed_the_records_too() -> Result<()> {
+    let (source, copy) = (Broker::start_ours(quick)?, Broker::start_ours(quick)?);
+    let (a, b) = (source.bootstrap(), copy.bootstrap());
+    ottla(a, "topic create aged trimmed -p 1")?;
+    ottla(
+        b,
+        &format!("link create l --from {a} --topics .*; link pause l"),
+    )?;
+    for topic in ["aged", "trimmed"] {
+        ottla(
+            a,
+            &format!("produce {topic} a b c; topic trim {topic} --before 1 --yes"),
+        )?;
+    }
+    ottla(b, "link resume l")?;
+    for topic in ["aged", "trimmed"] {
+        soon_equal(a, b, topic)?;
+        soon_says(b, "cluster health -o json", &format!("{topic}-0"))?;
+    }
+    ottla(a, "topic trim trimmed --before 2 --yes")?;
+    eventually(|| {
+        let health = soon_has_problems(b, &["missed_records"])?;
+        ensure!(health.contains("aged-0") && !health.contains("trimmed-0"));
+        Ok(())
+    })?;
+    ottla(a, "topic config aged --set retention.ms=1000")?;
+    soon_has_problems(b, &[])?;
+    assert_eq!(gaps(b, "l")?, ["aged 0..1", "trimmed 0..1"]);
     Ok(())
 }
 

@@ -10,6 +10,9 @@ pub const RESOURCE_TYPE: i8 = 64;
 pub const FROM: &str = "from";
 /// The prefix of the client properties for connecting to the source. They are never returned.
 pub const CLIENT_PREFIX: &str = "client.";
+/// A name that no link can have. Its keys are the offsets that the copies of all links have missed.
+/// They can be changed like those of a link, and are returned only as lines of a report.
+pub const LOSSES: &str = "+losses";
 /// A key that is not stored. Each entry with this name is one line of the responding broker's
 /// report.
 pub const REPORT: &str = "report";

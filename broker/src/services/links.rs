@@ -9,7 +9,7 @@ use std::sync::Arc;
 use ottla_controller::MetadataImage;
 use ottla_controller::record::ConfigResource;
 pub use ottla_metrics::LinkSample;
-use ottla_protocol::link::FROM;
+use ottla_protocol::link::{FROM, LOSSES};
 
 /// Like telemetry subscriptions (`telemetry.rs`), a link is stored as the config of a group with
 /// this name prefix, which earlier versions can read.
@@ -46,6 +46,12 @@ pub(crate) fn link_name(resource: &ConfigResource) -> Option<&str> {
 /// deletion may have left it behind.
 pub fn keys<'a>(image: &'a MetadataImage, name: &str) -> Option<&'a BTreeMap<Arc<str>, Arc<str>>> {
     Some(image.configs.of(&resource(name))).filter(|keys| keys.contains_key(FROM))
+}
+
+/// Returns the keys of [`LOSSES`]. Earlier versions ignore them, because they have no source
+/// address.
+pub fn losses(image: &MetadataImage) -> &BTreeMap<Arc<str>, Arc<str>> {
+    image.configs.of(&resource(LOSSES))
 }
 
 pub fn names(image: &MetadataImage) -> impl Iterator<Item = &str> {

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use ottla_client::cluster::{ClientOptions, Cluster};
 use ottla_client::error::Error;
 use ottla_client::values::show_time;
-use ottla_link::admin::{self, Status};
+use ottla_link::admin::{self, Lacking, Status};
 use ottla_link::definition::Link;
 use ottla_link::report::{Health, Progress};
 use serde_json::json;
@@ -96,21 +96,21 @@ pub(crate) fn run(command: &LinkCommand, client: &ClientArgs) -> Outcome {
             notice!("link \"{name}\" is following");
         }
         LinkCommand::Promote { link, now } => {
-            let (lacking, notes) = admin::promote(here, &link.name, *now)?;
+            let Lacking { partitions, notes } = admin::promote(here, &link.name, *now)?;
             notice!(
                 "link \"{}\" is promoted: its topics are writable",
                 link.name
             );
             notes.iter().for_each(|note| log_notice(note));
-            log_notice(match lacking.is_empty() {
+            log_notice(match partitions.is_empty() {
                 true if notes.is_empty() => "everything that the source had is copied",
                 true => "apart from that, the copies end where the source does",
                 false => {
                     "records not copied, as last known; the source may have received more since:"
                 }
             });
-            if !lacking.is_empty() || client.output != OutputFormat::Table {
-                lacks(&lacking).print(client.output);
+            if !partitions.is_empty() || client.output != OutputFormat::Table {
+                lacks(&partitions).print(client.output);
             }
         }
         LinkCommand::Delete(Named { name }) => {
@@ -232,6 +232,7 @@ fn show(status: &Status, output: OutputFormat) {
             .next()
             .unwrap_or_default();
         whole["notes"] = json!(status.notes);
+        whole["gaps"] = json!(status.gaps);
         whole["partitions"] = table.objects().collect();
         put(&format!("{whole:#}\n"));
         return;

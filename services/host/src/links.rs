@@ -10,6 +10,8 @@ use ottla_client::error::Error;
 use ottla_client::mirror::MIRROR_OF;
 use ottla_config::alter::check_new_topic;
 use ottla_config::memory::Budget;
+use ottla_controller::MetadataImage;
+use ottla_controller::image::TopicImage;
 use ottla_controller::record::ConfigResource;
 use ottla_link::definition::{Keys, Link, link_of};
 use ottla_link::layout::LocalTopic;
@@ -53,7 +55,7 @@ struct Host {
 
 impl Host {
     /// Reads the metadata. Returns the default before the broker is ready and after it has stopped.
-    fn read<T: Default>(&self, read: impl FnOnce(&ottla_controller::MetadataImage) -> T) -> T {
+    fn read<T: Default>(&self, read: impl FnOnce(&MetadataImage) -> T) -> T {
         let result = self
             .local
             .get()
@@ -66,6 +68,21 @@ fn owned(keys: &BTreeMap<Arc<str>, Arc<str>>) -> Keys {
     keys.iter()
         .map(|(key, value)| (key.to_string(), value.to_string()))
         .collect()
+}
+
+fn settings<'a>(image: &'a MetadataImage, topic: &TopicImage) -> &'a BTreeMap<Arc<str>, Arc<str>> {
+    image
+        .configs
+        .of(&ConfigResource::Topic(Arc::clone(&topic.name)))
+}
+
+fn local_topic(image: &MetadataImage, topic: &TopicImage) -> LocalTopic {
+    LocalTopic {
+        name: topic.name.to_string(),
+        id: topic.id,
+        settings: owned(settings(image, topic)),
+        leaders: topic.partitions.iter().map(|one| one.leader.0).collect(),
+    }
 }
 
 impl Node for Host {
@@ -96,23 +113,34 @@ impl Node for Host {
 
     fn copies(&self, link: &str) -> Vec<LocalTopic> {
         self.read(|image| {
-            let mirrors = image.topics.iter().filter_map(|topic| {
-                let set = image
-                    .configs
-                    .of(&ConfigResource::Topic(Arc::clone(&topic.name)));
-                (link_of(set.get(MIRROR_OF)?)? == link).then(|| LocalTopic {
-                    name: topic.name.to_string(),
-                    id: topic.id,
-                    settings: owned(set),
-                    leaders: topic.partitions.iter().map(|one| one.leader.0).collect(),
-                })
+            let mirrors = image.topics.iter().filter(|topic| {
+                let mark = settings(image, topic).get(MIRROR_OF);
+                mark.and_then(|mark| link_of(mark)) == Some(link)
             });
-            mirrors.collect()
+            mirrors.map(|topic| local_topic(image, topic)).collect()
         })
     }
 
     fn has_topic(&self, name: &str) -> bool {
         self.read(|image| image.topics.by_name(name).is_some())
+    }
+
+    fn topic(&self, id: TopicId) -> Option<LocalTopic> {
+        self.read(|image| Some(local_topic(image, image.topics.visible_by_id(id)?)))
+    }
+
+    fn is_purged(&self, id: TopicId) -> bool {
+        self.read(|image| image.topics.by_id(id).is_none())
+    }
+
+    fn losses(&self) -> Keys {
+        self.read(|image| owned(links::losses(image)))
+    }
+
+    fn log_start_offset(&self, topic: TopicId, partition: i32) -> Option<i64> {
+        let topic = self.local.get()?.replicas.partitions.topic_by_id(topic)?;
+        let marks = topic.partition(partition)?.marks();
+        Some(marks.map_or(0, |marks| marks.log_start_offset.0))
     }
 
     fn held_from(&self, topic: TopicId, partition: i32) -> Option<i64> {

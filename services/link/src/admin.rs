@@ -11,7 +11,7 @@ use ottla_client::cluster::Cluster;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 
 pub use create::create;
-pub use promote::promote;
+pub use promote::{Lacking, promote};
 pub use status::{Status, status};
 pub use stored::names;
 

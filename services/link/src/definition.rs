@@ -18,6 +18,7 @@ pub(crate) const ROUND: &str = "round";
 pub(crate) const STOPPED_PREFIX: &str = "stopped.";
 pub(crate) const MISSED_PREFIX: &str = "missed.";
 pub(crate) const FOLLOWED_PREFIX: &str = "followed.";
+pub(crate) const BEGAN_PREFIX: &str = "began.";
 pub(crate) const LACKS_PREFIX: &str = "lacks.";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -63,14 +64,16 @@ pub struct Link {
     /// The reasons why topics were stopped, for causes that could not be detected again later.
     /// Keyed by the local topic id.
     pub stopped: Keys,
-    /// Notes about data that a copy has skipped. Keyed by the local topic id, a dot, and the kind
-    /// of loss.
+    /// A note about each copy's first loss of each kind, which earlier versions can read.
+    /// Keyed by the local topic id, a dot, and the kind of loss.
     pub missed: Keys,
     /// The data that was not copied at the time of the promotion, as JSON lists of report lines.
     pub lacks: Keys,
     /// For each topic name, the [`crate::follow::record`] of the settings last copied from the
     /// source.
     pub followed: Keys,
+    /// For each topic name, the source's start offsets when copying [began](crate::gaps::began).
+    pub began: Keys,
     /// `topics`, compiled when it is first needed.
     pub pattern: OnceLock<Result<Regex, regex::Error>>,
 }
@@ -100,6 +103,7 @@ impl Link {
             missed: below(MISSED_PREFIX),
             lacks: below(LACKS_PREFIX),
             followed: below(FOLLOWED_PREFIX),
+            began: below(BEGAN_PREFIX),
             pattern: OnceLock::new(),
         }
     }

@@ -43,19 +43,25 @@ pub struct LocalTopic {
 }
 
 impl LocalTopic {
-    fn mark(&self) -> &str {
+    pub(crate) fn mark(&self) -> &str {
         self.settings.get(MIRROR_OF).map_or("", String::as_str)
     }
 
     /// Returns how long compaction keeps tombstones and transaction markers, if the topic is
     /// compacted.
     pub(crate) fn delete_retention_ms(&self) -> Option<i64> {
-        let is_compacted = self.settings.get("cleanup.policy")?.contains("compact");
-        self.settings
-            .get("delete.retention.ms")
-            .filter(|_| is_compacted)?
-            .parse()
-            .ok()
+        self.setting_of_policy("compact", "delete.retention.ms")
+    }
+
+    /// Returns the age at which retention removes records, if there is one.
+    pub(crate) fn retention_ms(&self) -> Option<i64> {
+        let retention_ms = self.setting_of_policy("delete", "retention.ms");
+        retention_ms.filter(|ms| *ms >= 0)
+    }
+
+    fn setting_of_policy(&self, policy: &str, key: &str) -> Option<i64> {
+        let applies = self.settings.get("cleanup.policy")?.contains(policy);
+        self.settings.get(key).filter(|_| applies)?.parse().ok()
     }
 
     pub(crate) fn partitions(&self) -> impl Iterator<Item = (At, i32)> {

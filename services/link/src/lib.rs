@@ -8,6 +8,7 @@ pub mod admin;
 pub mod compare;
 pub mod definition;
 pub mod follow;
+pub mod gaps;
 pub mod layout;
 pub mod report;
 pub mod run;

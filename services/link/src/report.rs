@@ -7,6 +7,8 @@ use ottla_client::error::{Error, Reason};
 use ottla_service::{Failure, FailureKind};
 use serde::{Deserialize, Serialize};
 
+use crate::gaps::Gap;
+
 /// The maximum length of a message. Part of the text comes from the other cluster, and a line must
 /// fit into a Kafka protocol string.
 const SENTENCE_CHARS_MAX: usize = 500;
@@ -23,6 +25,7 @@ pub(crate) enum Line {
         name: String,
     },
     Partition(Progress),
+    Gap(Gap),
     Round(Round),
     /// A note about something that the link does not copy.
     Note(String),
@@ -77,7 +80,7 @@ pub struct Progress {
     pub moved_at: Option<Instant>,
     /// The last failure, which may have been resolved since.
     #[serde(skip)]
-    pub failure: Option<Failure>,
+    pub failure: Option<Box<Failure>>,
     /// When this broker became the leader. The lag is measured from this time until more is known.
     pub led_since_ms: i64,
     /// The lag, computed by the broker's clock when the report is made.
@@ -115,7 +118,7 @@ impl Progress {
     }
 
     pub(crate) fn current_failure(&self) -> Option<&Failure> {
-        let failure = self.failure.as_ref();
+        let failure = self.failure.as_deref();
         failure.filter(|_| self.health != Health::Well)
     }
 

@@ -5,9 +5,12 @@
 //! No progress is stored on disk: a copy resumes at the end of its log.
 
 mod copier;
+mod losses;
 mod metadata_sync;
 mod monitor;
 mod planner;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -24,7 +27,7 @@ use ottla_service::{
 };
 use parking_lot::Mutex;
 
-use crate::definition::{Link, State};
+use crate::definition::{Keys, Link, State};
 use crate::layout::{Layout, LocalTopic};
 use crate::report::{Health, Line, Progress};
 use copier::Share;
@@ -49,6 +52,15 @@ pub trait Node: Send + Sync {
     /// Returns the topics whose `ottla.mirror.of` names this link.
     fn copies(&self, link: &str) -> Vec<LocalTopic>;
     fn has_topic(&self, name: &str) -> bool;
+    /// Returns a topic, unless it is deleted.
+    fn topic(&self, id: TopicId) -> Option<LocalTopic>;
+    /// Returns whether a topic is deleted and can no longer be undeleted.
+    fn is_purged(&self, id: TopicId) -> bool;
+    /// Returns the keys of [`ottla_protocol::link::LOSSES`].
+    fn losses(&self) -> Keys;
+    /// Returns `None` if this broker has no replica of the partition, and 0 if its log cannot be
+    /// read.
+    fn log_start_offset(&self, topic: TopicId, partition: i32) -> Option<i64>;
     /// Returns the offset from which a local partition keeps its records, because its archive or
     /// its table lacks them.
     fn held_from(&self, topic: TopicId, partition: i32) -> Option<i64>;
@@ -110,6 +122,11 @@ impl Links {
             id: copy.id.to_string(),
             name: copy.name,
         }));
+        lines.extend(
+            losses::of_link(&*self.node, name)
+                .into_iter()
+                .map(Line::Gap),
+        );
         lines.iter().flat_map(serde_json::to_string).collect()
     }
 
@@ -285,7 +302,7 @@ impl Run {
             FailureKind::Transient | FailureKind::Store => Health::Retrying,
         };
         let is_new = self.note(at, |progress| {
-            progress.failure = Some(failure.clone());
+            progress.failure = Some(Box::new(failure.clone()));
             progress.fail(health, cause, wall_ms())
         });
         if is_new == Some(true) && health == Health::Stopped {

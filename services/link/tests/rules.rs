@@ -3,10 +3,12 @@
 #![allow(clippy::unwrap_used)]
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use ottla_link::compare::{batches, divergence};
 use ottla_link::definition::{Keys, Link, mark};
 use ottla_link::follow::{changes, group_changes, is_followed, should_replace_offset};
+use ottla_link::gaps::{self, GAPS_MAX, Gap, Missed};
 use ottla_link::layout::{Layout, LocalTopic, Topic};
 use ottla_link::report::{Health, Progress};
 use ottla_protocol::batch::BatchBuilder;
@@ -134,4 +136,62 @@ fn a_group_keeps_only_the_keys_that_its_source_does_not_know() {
     ]);
     let changed = keys(&[("other", two), ("reset", None)]);
     assert_eq!(group_changes(&here, source), changed);
+}
+
+fn gap(offsets: Range<i64>, found_ms: i64) -> Gap {
+    Gap {
+        topic: "orders".to_owned(),
+        topic_id: TopicId::ZERO,
+        partition: 0,
+        missed: Missed::Records,
+        offsets,
+        is_merged: false,
+        found_ms,
+    }
+}
+
+#[test]
+fn a_gap_that_is_found_again_is_stored_only_if_it_has_grown() {
+    let known = [gap(4..6, 100)];
+    assert_eq!(gaps::add(&known, &gap(4..6, 200)), None);
+    let grown = gaps::add(&known, &gap(4..9, 200));
+    assert_eq!(grown, Some(vec![gap(4..9, 200)]));
+    let both = gaps::add(&known, &gap(7..9, 200));
+    assert_eq!(both, Some(vec![gap(4..6, 100), gap(7..9, 200)]));
+}
+
+#[test]
+fn the_oldest_of_too_many_gaps_are_merged_and_no_offset_is_forgotten() {
+    let all = Vec::from_iter((0..20).map(|n| gap(n * 10..n * 10 + 2, n)));
+    let add = |known: Vec<Gap>, new| gaps::add(&known, new).unwrap();
+    let stored = all.iter().fold(Vec::new(), add);
+    let merged = &all[all.len() - GAPS_MAX];
+    assert_eq!(stored[0].offsets, 0..merged.offsets.end);
+    assert_eq!(stored[0].found_ms, merged.found_ms);
+    assert!(stored[0].to_string().contains("some of the offsets"));
+    assert_eq!(stored[1..], all[all.len() - GAPS_MAX + 1..]);
+}
+
+#[test]
+fn a_gap_lasts_until_the_copy_would_have_removed_its_offsets() {
+    let both = [gap(4..6, 100), gap(8..10, 200)];
+    let lasting =
+        |start, retention_ms, now_ms| gaps::lasting(&both, start, retention_ms, now_ms).count();
+    assert_eq!(lasting(10, None, i64::MAX), 2);
+    assert_eq!(lasting(11, None, 200), 0);
+    assert_eq!(lasting(10, Some(1_000), 1_100), 2);
+    assert_eq!(lasting(10, Some(1_000), 1_101), 1);
+    assert_eq!(lasting(10, Some(1_000), 1_201), 0);
+}
+
+#[test]
+fn a_copy_is_due_all_records_that_its_source_had_when_copying_began() {
+    assert_eq!(gaps::began([Some(0), None].into_iter()), None);
+    let began = gaps::began([Some(0), Some(7)].into_iter()).unwrap();
+    let due = [0, 1, 2].map(|partition| gaps::first_due(&began, partition));
+    assert_eq!(due, [Some(0), Some(7), Some(0)]);
+
+    let many = gaps::began(std::iter::repeat_n(Some(i64::MAX), 5_000)).unwrap();
+    assert!(many.len() < i16::MAX as usize);
+    assert_eq!(gaps::first_due(&many, 4_999), None);
 }

@@ -3,7 +3,7 @@
 use ottla_config::alter::Operation;
 use ottla_controller::MetadataImage;
 use ottla_controller::command::{ConfigAlteration, ConfigChange, ConfigOp};
-use ottla_protocol::link::{CLIENT_PREFIX, FROM, REPORT};
+use ottla_protocol::link::{CLIENT_PREFIX, FROM, LOSSES, REPORT};
 use ottla_protocol::messages::describe_configs_response::DescribeConfigsResourceResult as Row;
 use ottla_protocol::messages::incremental_alter_configs_request::AlterableConfig;
 use ottla_protocol::topic_name;
@@ -60,7 +60,7 @@ pub(super) fn change(
     name: &str,
     changes: &[AlterableConfig],
 ) -> Result<ConfigAlteration, Failure> {
-    if links::keys(image, name).is_none() {
+    if name != LOSSES && links::keys(image, name).is_none() {
         return refused("no link with this name exists");
     }
     let ops = changes.iter().map(|change| {

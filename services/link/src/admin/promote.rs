@@ -22,9 +22,13 @@ use crate::report::{Health, Line, Progress};
 /// than 4 kB.
 const LIST_BYTES: usize = 28_000;
 
-/// The data that the copies lack or may lack: the partitions that are behind, and notes about
-/// everything else.
-type Lacking = (Vec<Progress>, Vec<String>);
+/// The data that the copies lack or may lack.
+pub struct Lacking {
+    /// The partitions that are behind.
+    pub partitions: Vec<Progress>,
+    /// Sentences about everything else, such as missed records and topics that were left out.
+    pub notes: Vec<String>,
+}
 
 /// Promotes a link. With `at_once`, the source is not contacted.
 pub fn promote(here: &mut Cluster, name: &str, at_once: bool) -> Outcome<Lacking> {
@@ -32,11 +36,12 @@ pub fn promote(here: &mut Cluster, name: &str, at_once: bool) -> Outcome<Lacking
     let link = match stored::existing(here, name) {
         // The copies belong to a deleted link, so nothing is known about their source.
         Err(error) if error.kind == ErrorKind::NotFound && at_once && !copies.is_empty() => {
+            let gaps = stored::gaps(here, name)?;
             release(here, name)?;
-            return Ok((
-                copies.into_keys().map(Progress::unknown).collect(),
-                Vec::new(),
-            ));
+            return Ok(Lacking {
+                partitions: copies.into_keys().map(Progress::unknown).collect(),
+                notes: gaps.iter().map(ToString::to_string).collect(),
+            });
         }
         link => link?,
     };
@@ -61,7 +66,10 @@ pub fn promote(here: &mut Cluster, name: &str, at_once: bool) -> Outcome<Lacking
     }
     release(here, name)?;
     stored::change(here, name, [state(State::Promoted)])?;
-    status(here, name).map(|status| (status.partitions, status.notes))
+    status(here, name).map(|status| Lacking {
+        partitions: status.partitions,
+        notes: status.notes,
+    })
 }
 
 /// Returns the link's partitions. A user who is not allowed to release all topics fails here,

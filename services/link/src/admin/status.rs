@@ -10,6 +10,7 @@ use ottla_platform::{now, sleep};
 
 use super::stored;
 use crate::definition::{Link, ROUND, State};
+use crate::gaps::Gap;
 use crate::layout::Layout;
 use crate::report::{Health, Line, Progress, Round};
 
@@ -24,6 +25,9 @@ pub struct Status {
     /// records, or may have.
     pub partitions: Vec<Progress>,
     pub round: Option<Round>,
+    /// The offsets that the topics have missed, even if retention would have removed them since.
+    pub gaps: Vec<Gap>,
+    /// Sentences about everything that is not copied, including the gaps.
     pub notes: Vec<String>,
     /// Whether all responding brokers know the link's current state, and none of them is writing.
     is_settled: bool,
@@ -68,12 +72,18 @@ pub fn status(here: &mut Cluster, name: &str) -> Outcome<Status> {
         link,
         partitions,
         round: None,
+        gaps: Vec::new(),
         notes,
         is_settled: true,
     };
     if status.link.lacks.is_empty() {
         collect_reports(here, &mut status)?;
     }
+    status.gaps = stored::gaps(here, name)?;
+    let is_noted = |gap: &String| status.notes.iter().any(|note| note.starts_with(gap));
+    let gaps = status.gaps.iter().map(Gap::to_string);
+    let further = Vec::from_iter(gaps.filter(|gap| !is_noted(gap)));
+    status.notes.extend(further);
     Ok(status)
 }
 
@@ -107,7 +117,7 @@ fn collect_reports(here: &mut Cluster, status: &mut Status) -> Outcome {
                 Line::Partition(one) if leaders.get(&one.at).is_none_or(|id| *id == broker) => {
                     all.insert(one.at.clone(), one);
                 }
-                Line::Partition(_) | Line::Ready | Line::Copy { .. } => {}
+                Line::Partition(_) | Line::Gap(_) | Line::Ready | Line::Copy { .. } => {}
                 Line::Round(round) => drop(status.round.get_or_insert(round)),
                 Line::Note(note) => status.notes.push(note),
                 Line::Writing => status.is_settled = false,

@@ -11,6 +11,7 @@ use ottla_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use ottla_protocol::messages::describe_configs_response::DescribeConfigsResult;
 
 use crate::definition::{Keys, Link};
+use crate::gaps::Gap;
 use crate::report::Line;
 
 const RESOURCE_TOPIC: i8 = 2;
@@ -161,15 +162,28 @@ pub(super) fn set_mark(here: &mut Cluster, topic: &str, mark: String) -> Outcome
 /// Returns the ids, by name, of the topics whose `ottla.mirror.of` names the link. The link itself
 /// may no longer exist.
 pub(super) fn copies(here: &mut Cluster, link: &str) -> Outcome<Keys> {
-    let (_, lines) = read(here, None, link)?;
-    if lines.is_empty() && !link.is_empty() {
-        return Err(timed_out("the broker is still starting"));
-    }
-    let copies = lines.into_iter().filter_map(|line| match line {
+    let copies = report(here, link)?.filter_map(|line| match line {
         Line::Copy { id, name } => Some((name, id)),
         _ => None,
     });
     Ok(copies.collect())
+}
+
+/// Returns the offsets that the link's topics have missed. The link itself may no longer exist.
+pub(super) fn gaps(here: &mut Cluster, link: &str) -> Outcome<Vec<Gap>> {
+    let gaps = report(here, link)?.filter_map(|line| match line {
+        Line::Gap(gap) => Some(gap),
+        _ => None,
+    });
+    Ok(gaps.collect())
+}
+
+fn report(here: &mut Cluster, link: &str) -> Outcome<std::vec::IntoIter<Line>> {
+    let (_, lines) = read(here, None, link)?;
+    if lines.is_empty() && !link.is_empty() {
+        return Err(timed_out("the broker is still starting"));
+    }
+    Ok(lines.into_iter())
 }
 
 pub(crate) fn timed_out(what: impl Into<String>) -> Error {

@@ -75,8 +75,8 @@ pub(super) fn start(run: &Arc<Run>, remote: &Remote) -> JobHandle {
         remote: remote.clone(),
         copier: None,
     };
-    let name = format!("{} from broker {}", run.name, remote.0);
-    super::start_alone("link-copier", run.reporter("copying records", &name), job)
+    let reporter = run.reporter("copying records", &run.name);
+    super::start_alone("link-copier", reporter, job)
 }
 
 impl Job for CopierJob {
@@ -270,8 +270,8 @@ impl Copier {
             }
             Ok(())
         };
-        // Records fetched while paused were not checked for losses, so they are not written even if
-        // the pause has ended since.
+        // Records fetched while paused were not checked for lost tombstones, so they are not
+        // written even if the pause has ended since.
         if link.state == State::Following && run.write(write).is_ok() {
             return;
         }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_client::cluster::offsets::Leaders;
+use ottla_client::cluster::offsets::{EARLIEST, Leaders};
 use ottla_client::cluster::{Cluster, accepted};
 use ottla_client::configuration::{self, Resource, SOURCE_TOPIC};
 use ottla_client::error::Outcome;
@@ -24,10 +24,10 @@ use ottla_service::{Context, Failure, Job, JobHandle, Next, pick_owner};
 
 use super::Run;
 use crate::admin::stored;
-use crate::definition::{FOLLOWED_PREFIX, Keys, Link, State, mark};
-use crate::follow;
+use crate::definition::{BEGAN_PREFIX, FOLLOWED_PREFIX, Keys, Link, State, mark};
 use crate::layout::{Layout, LocalTopic, Topic};
 use crate::report::{Line, Round, failed};
+use crate::{follow, gaps};
 use groups::CommittedByLink;
 
 const TOPICS_PER_REQUEST: usize = 50;
@@ -186,6 +186,7 @@ impl MetadataSync<'_> {
         // Check the topic ids again: the short retention of a topic that was just recreated must
         // not be applied to the copy of the old topic.
         let after = Layout::from(self.source.metadata(Some(&names), false)?);
+        self.record_starts(&after, &copies);
         let mut new = Vec::new();
         for settings in described {
             let name = settings.resource_name.as_str();
@@ -198,15 +199,40 @@ impl MetadataSync<'_> {
         }
         let is_gone =
             |name: &&String| !copies.contains_key(*name) && !layout.topics.contains_key(*name);
-        let gone = link.followed.keys().filter(is_gone);
-        self.records
-            .extend(gone.map(|name| (format!("{FOLLOWED_PREFIX}{name}"), None)));
+        for (prefix, keys) in [
+            (FOLLOWED_PREFIX, &link.followed),
+            (BEGAN_PREFIX, &link.began),
+        ] {
+            let gone = keys.keys().filter(is_gone);
+            self.records
+                .extend(gone.map(|name| (format!("{prefix}{name}"), None)));
+        }
         for some in std::mem::take(&mut self.records).chunks(RECORDS_PER_REQUEST) {
             let change = || stored::change(&mut self.here, &link.name, some.to_vec());
             self.run.write(change)?;
         }
         self.create(&new)?;
         self.follow_groups(&leaders, put)
+    }
+
+    /// Records where the source's logs start, for the topics that the link begins to copy. A copy
+    /// that is still empty could not tell otherwise whether it has missed records. If the source
+    /// does not answer for a topic, the next round asks again.
+    fn record_starts(&mut self, source: &Layout, copies: &BTreeMap<String, LocalTopic>) {
+        let began = &self.link.began;
+        let is_new = |name: &String| !copies.contains_key(name) || !began.contains_key(name);
+        let mut leaders = source.leaders();
+        leaders.retain(|at, leader| *leader >= 0 && is_new(&at.0));
+        let asked = leaders.keys().cloned().collect();
+        let starts = self.source.list_offsets_at(&leaders, &asked, EARLIEST);
+        let starts = starts.unwrap_or_default();
+        for (name, topic) in source.topics.iter().filter(|(name, _)| is_new(name)) {
+            let start_of = |index| starts.get(&(name.clone(), index)).copied();
+            let record = gaps::began((0..topic.count()).map(start_of));
+            if began.get(name) != record.as_ref() {
+                self.records.push((format!("{BEGAN_PREFIX}{name}"), record));
+            }
+        }
     }
 
     fn wanted(&mut self, described: &DescribeConfigsResult) -> Outcome<Keys> {

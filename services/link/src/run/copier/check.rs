@@ -4,7 +4,9 @@
 //! Fetch addresses topics by name, so the cluster id and topic id are verified after the fetch and
 //! before anything is written. After a failure or in a new leader epoch, the source must also still
 //! have the copy's last batch, because a truncated log may have grown again since. Findings are
-//! stored in the link's metadata before copying continues, because retention removes the evidence.
+//! stored in the cluster metadata before copying continues, because retention removes the evidence.
+
+use std::ops::Range;
 
 use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::At;
@@ -17,8 +19,10 @@ use super::{Copier, FetchState, ONE_BATCH, all_on};
 use crate::admin::stored;
 use crate::compare::batches;
 use crate::definition::{Link, MISSED_PREFIX, STOPPED_PREFIX, State};
+use crate::gaps::{self, Gap, Missed};
 use crate::layout::{Layout, LocalTopic, stored_stop};
 use crate::report::{Health, Progress, failed, retrying};
+use crate::run::losses;
 
 /// A link that has had no response from the source for this long counts as interrupted.
 const INTERRUPTION_MS: i64 = 10_000;
@@ -61,8 +65,8 @@ impl Copier {
                 self.states
                     .entry(at.clone())
                     .and_modify(|state| state.checked = leader);
+                self.check_retention(link, at, topic, &range)?;
                 if link.state == State::Following {
-                    self.check_retention(at, topic, &range)?;
                     self.check_compaction(at, topic, &range)?;
                 }
                 return Ok(range);
@@ -95,16 +99,30 @@ impl Copier {
         Ok(both.and_then(|(ours, theirs)| ours.is_same(&theirs)) != Some(false))
     }
 
-    fn check_retention(&mut self, at: &At, topic: &LocalTopic, range: &BatchRange) -> Outcome {
-        let from = range.from;
-        let last = range.end - 1;
-        if !range.is_lost || from == 0 {
+    /// Records that were gone before the link began to copy the topic are no loss.
+    fn check_retention(
+        &mut self,
+        link: &Link,
+        at: &At,
+        topic: &LocalTopic,
+        range: &BatchRange,
+    ) -> Outcome {
+        if !range.is_lost {
             return Ok(());
         }
-        let loss = format!(
-            "has a gap: the source removed offsets {from} to {last} before they were copied"
-        );
-        self.record_loss(at, topic, "offsets", &loss)
+        let began = link.began.get(&topic.name);
+        let from = match range.from {
+            0 => began.and_then(|began| gaps::first_due(began, at.1)),
+            from => Some(from),
+        };
+        let Some(from) = from.filter(|from| *from < range.end) else {
+            return Ok(());
+        };
+        let gap = gap(at, topic, Missed::Records, from..range.end);
+        if losses::store(&*self.run.node, &mut self.here, &gap)? {
+            self.note_loss(at, topic, "offsets", &gap.to_string())?;
+        }
+        Ok(())
     }
 
     /// Checks whether the source has removed a tombstone or a transaction marker that the copy
@@ -157,12 +175,14 @@ impl Copier {
             );
             return self.stop(topic, cause);
         }
-        self.record_loss(
-            at,
-            topic,
-            "tombstones",
-            &format!("may lack tombstones {why}"),
-        )?;
+        // A mere doubt is only noted, because any restart can cause one.
+        if is_sure {
+            let end = purged_below.unwrap_or(range.high_watermark);
+            let gap = gap(at, topic, Missed::Tombstones, from..end);
+            losses::store(&*self.run.node, &mut self.here, &gap)?;
+        }
+        let loss = format!("{}-{} may lack tombstones {why}", at.0, at.1);
+        self.note_loss(at, topic, "tombstones", &loss)?;
         self.run.note(at, |one| {
             one.fresh_ms = Some(now_ms);
             one.is_watched = true;
@@ -210,14 +230,12 @@ impl Copier {
         Err(CheckFailure(stored_stop(&self.run.name, &cause)))
     }
 
-    /// Logs a loss. Only a topic's first loss of each kind is stored, so that a slow link does not
-    /// flood the metadata.
-    fn record_loss(&mut self, at: &At, topic: &LocalTopic, kind: &str, loss: &str) -> Outcome {
+    /// Logs a loss, and stores it in [`Link::missed`] if it is the topic's first of this kind.
+    fn note_loss(&mut self, at: &At, topic: &LocalTopic, kind: &str, loss: &str) -> Outcome {
         let key = format!("{}.{kind}", topic.id);
-        let loss = format!("{}-{} {loss}", at.0, at.1);
         tracing::warn!(link = self.run.name, "{loss}");
         self.run
-            .note(at, |one| one.fail(Health::Well, &loss, wall_ms()));
+            .note(at, |one| one.fail(Health::Well, loss, wall_ms()));
         if self
             .run
             .stored()
@@ -232,6 +250,18 @@ impl Copier {
     /// Sets one key of the link's metadata.
     fn store(&mut self, key: String, value: String) -> Outcome {
         stored::change(&mut self.here, &self.run.name, [(key, Some(value))])
+    }
+}
+
+fn gap(at: &At, topic: &LocalTopic, missed: Missed, offsets: Range<i64>) -> Gap {
+    Gap {
+        topic: topic.name.clone(),
+        topic_id: topic.id,
+        partition: at.1,
+        missed,
+        offsets,
+        is_merged: false,
+        found_ms: wall_ms(),
     }
 }
 

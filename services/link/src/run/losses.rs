@@ -1,0 +1,71 @@
+//! Stores the gaps that a link finds, and reads them for its report and for the board.
+
+use ottla_client::cluster::Cluster;
+use ottla_client::error::Outcome;
+use ottla_platform::wall_ms;
+use ottla_protocol::link::LOSSES;
+use ottla_service::Loss;
+
+use super::Node;
+use crate::admin::stored;
+use crate::definition::link_of;
+use crate::gaps::{self, Gap};
+
+/// Stores a gap, and forgets those of purged topics. Returns false if the gap was known.
+pub(super) fn store(node: &dyn Node, here: &mut Cluster, new: &Gap) -> Outcome<bool> {
+    let (known, mut others): (Vec<_>, Vec<_>) = gaps::parse(&node.losses())
+        .into_iter()
+        .partition(|gap| gap.is_of_same_partition(new) && gap.missed == new.missed);
+    let Some(wanted) = gaps::add(&known, new) else {
+        return Ok(false);
+    };
+    others.retain(|gap| node.is_purged(gap.topic_id));
+    let is_replaced = |gap: &&Gap| wanted.iter().all(|one| one.key() != gap.key());
+    let removed = known.iter().filter(is_replaced).chain(&others);
+    let removed = removed.map(|gap| (gap.key(), None));
+    let added = wanted.iter().filter(|gap| !known.contains(gap));
+    let added = added.map(|gap| (gap.key(), serde_json::to_string(gap).ok()));
+    stored::change(here, LOSSES, removed.chain(added))?;
+    Ok(true)
+}
+
+/// Returns the gaps of a link's copies, and of the topics that its promotion has released.
+pub(super) fn of_link(node: &dyn Node, name: &str) -> Vec<Gap> {
+    let all = gaps::parse(&node.losses());
+    let promoted = all.first().and_then(|_| node.link(name));
+    let promoted = promoted.filter(|link| link.state.has_ended());
+    let is_of_link = |gaps: &&[Gap]| {
+        node.topic(gaps[0].topic_id)
+            .is_some_and(|topic| match link_of(topic.mark()) {
+                Some(link) => link == name,
+                None => promoted.iter().any(|link| link.matches(&topic.name)),
+            })
+    };
+    let topics = all.chunk_by(|one, next| one.topic_id == next.topic_id);
+    topics.filter(is_of_link).flatten().cloned().collect()
+}
+
+/// Returns a link's losses in this broker's replicas. Followers report them too, so that a change
+/// of leader hides none.
+pub(super) fn lasting(node: &dyn Node, name: &str) -> Vec<Loss> {
+    let mut losses = Vec::new();
+    for gaps in of_link(node, name).chunk_by(Gap::is_of_same_partition) {
+        let Gap {
+            topic_id,
+            partition,
+            ..
+        } = gaps[0];
+        let Some(start) = node.log_start_offset(topic_id, partition) else {
+            continue;
+        };
+        let retention_ms = node.topic(topic_id).and_then(|it| it.retention_ms());
+        let lasting = gaps::lasting(gaps, start, retention_ms, wall_ms());
+        losses.extend(lasting.map(|gap| Loss {
+            topic: gap.topic.as_str().into(),
+            topic_id,
+            partition,
+            offsets: gap.offsets.clone(),
+        }));
+    }
+    losses
+}

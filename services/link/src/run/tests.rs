@@ -1,0 +1,136 @@
+//! What links report while their jobs hang.
+
+use ottla_service::Condition;
+use ottla_testkit::wait::until;
+
+use super::*;
+
+/// A broker with two links. Every attempt of `hung` to reach its source blocks forever, and `torn`
+/// has stopped its topic.
+#[derive(Default)]
+struct Broker {
+    board: Board,
+    state: Mutex<State>,
+}
+
+fn refused<T>() -> Outcome<T> {
+    let what = "the connection was refused";
+    Err(Error::new(
+        Reason::ConnectFailed,
+        ErrorKind::Unavailable,
+        what,
+    ))
+}
+
+impl Node for Broker {
+    fn id(&self) -> i32 {
+        1
+    }
+
+    fn fetch_bytes_max(&self) -> usize {
+        1
+    }
+
+    fn board(&self) -> Board {
+        self.board.clone()
+    }
+
+    fn live_brokers(&self) -> Vec<BrokerId> {
+        vec![BrokerId(1)]
+    }
+
+    fn link_names(&self) -> Vec<String> {
+        vec!["hung".to_owned(), "torn".to_owned()]
+    }
+
+    fn link(&self, name: &str) -> Option<Link> {
+        Some(Link {
+            name: name.to_owned(),
+            state: *self.state.lock(),
+            stopped: [(TopicId::ZERO.to_string(), "truncated".to_owned())].into(),
+            ..Link::default()
+        })
+    }
+
+    fn copies(&self, _: &str) -> Vec<LocalTopic> {
+        Vec::from_iter(self.topic(TopicId::ZERO))
+    }
+
+    fn has_topic(&self, _: &str) -> bool {
+        true
+    }
+
+    fn topic(&self, id: TopicId) -> Option<LocalTopic> {
+        Some(LocalTopic {
+            name: "orders".to_owned(),
+            id,
+            settings: Keys::new(),
+            leaders: vec![1],
+        })
+    }
+
+    fn is_purged(&self, _: TopicId) -> bool {
+        false
+    }
+
+    fn losses(&self) -> Keys {
+        Keys::new()
+    }
+
+    fn log_start_offset(&self, _: TopicId, _: i32) -> Option<i64> {
+        Some(0)
+    }
+
+    fn held_from(&self, _: TopicId, _: i32) -> Option<i64> {
+        None
+    }
+
+    fn accepts_config(&self, _: &str, _: &str) -> bool {
+        true
+    }
+
+    fn connect(&self) -> Outcome<Cluster> {
+        refused()
+    }
+
+    fn source_options(&self, link: &Link) -> Outcome<ClientOptions> {
+        if link.name == "hung" {
+            Signal::default().wait(0, None);
+        }
+        refused()
+    }
+}
+
+#[test]
+fn a_hung_link_is_overdue_until_it_is_paused_or_promoted_and_delays_no_other() {
+    let broker = Arc::new(Broker::default());
+    let links = Links::new(Arc::clone(&broker) as _);
+    let change_to = |state| {
+        *broker.state.lock() = state;
+        links.look_again();
+    };
+    let in_an_hour = || broker.board.findings(now() + Duration::from_secs(3600));
+    let condition_of = |name: &str| {
+        let finding = in_an_hour().into_iter().find(|it| it.subject.name == name);
+        finding.map(|it| it.condition)
+    };
+
+    change_to(State::Following);
+    for name in ["hung", "hung/orders"] {
+        until(|| matches!(condition_of(name), Some(Condition::Overdue(_))));
+    }
+    until(|| match condition_of("torn/orders") {
+        Some(Condition::Failing(failure)) => failure.cause == "truncated",
+        _ => false,
+    });
+
+    change_to(State::Paused);
+    let conditions = || Vec::from_iter(in_an_hour().into_iter().map(|it| it.condition));
+    until(|| conditions() == [Condition::Paused, Condition::Paused]);
+
+    change_to(State::Following);
+    until(|| matches!(condition_of("hung/orders"), Some(Condition::Overdue(_))));
+
+    change_to(State::Promoting);
+    until(|| conditions().is_empty());
+}
