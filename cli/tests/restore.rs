@@ -124,7 +124,7 @@ impl Site {
 
     pub(crate) fn try_catalog(&self) -> Option<Catalog> {
         let store = Store::open(self.folder.join("archive").to_str().unwrap(), &[]);
-        store.and_then(Catalog::open).ok()
+        Catalog::open(store.ok()?).ok()
     }
 
     /// Returns the archive file that contains `offset` of partition 0.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_archive::catalog::Catalog;
 use ottla_archive::store::Store;
-use ottla_client::error::Outcome;
+use ottla_client::error::Error;
 use ottla_config::tier::TierConfig;
 use ottla_protocol::types::TopicId;
 use ottla_tier::store::{Completion, ObjectStore};
@@ -34,15 +34,15 @@ impl Pool {
         ))
     }
 
-    fn run<T: Send + 'static>(
+    fn run<T: Send + 'static, E: Into<Error>>(
         &self,
         done: Completion<T>,
-        call: impl FnOnce() -> Outcome<T> + Send + 'static,
+        call: impl FnOnce() -> Result<T, E> + Send + 'static,
     ) {
         let Some(runtime) = &self.0 else { return };
         runtime.spawn_blocking(move || {
             if !done.is_abandoned() {
-                done.complete(call().map_err(|error| error.summary()));
+                done.complete(call().map_err(|error| error.into().summary()));
             }
         });
     }

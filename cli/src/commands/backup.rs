@@ -68,7 +68,7 @@ pub(crate) fn open_store(
         })?,
     };
     let options = store_options(options, "--archive-option")?;
-    Ok(Store::open(&url, &options)?)
+    Ok(Store::open(&url, &options).map_err(ottla_client::error::Error::from)?)
 }
 
 /// Splits the values of `flag` into names and values.

@@ -7,15 +7,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use object_store::PutMode;
-use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_client::error::{Error, ErrorKind, Reason};
 
 mod bucket;
 mod directory;
+mod error;
 mod options;
 mod roles;
 
 use bucket::Bucket;
 use directory::{Access, Directory, Existing};
+pub use error::{StoreError, StoreErrorKind, StoreResult};
 use ottla_storage::archive::BufferPool;
 
 #[derive(Clone)]
@@ -34,7 +36,7 @@ enum Backend {
 impl Store {
     /// Opens a store without accessing it. `options` take precedence over options in the URL, which
     /// take precedence over the `AWS_*` variables.
-    pub fn open(url: &str, options: &[(String, String)]) -> Outcome<Store> {
+    pub fn open(url: &str, options: &[(String, String)]) -> StoreResult<Store> {
         let (url, backend) = match url.split_once("://") {
             Some(("s3", rest)) => {
                 let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
@@ -85,12 +87,12 @@ impl Store {
     }
 
     /// Returns the first `max_bytes` of an object, or `None` if it does not exist.
-    pub fn get(&self, path: &str, max_bytes: u64) -> Outcome<Option<Bytes>> {
+    pub fn get(&self, path: &str, max_bytes: u64) -> StoreResult<Option<Bytes>> {
         self.get_range(path, 0..max_bytes)
     }
 
     /// Returns as much of a range as the object has, or `None` if the object does not exist.
-    pub fn get_range(&self, path: &str, range: Range<u64>) -> Outcome<Option<Bytes>> {
+    pub fn get_range(&self, path: &str, range: Range<u64>) -> StoreResult<Option<Bytes>> {
         let buffers = self.buffers.clone().unwrap_or_default();
         self.either(
             "read",
@@ -101,7 +103,7 @@ impl Store {
     }
 
     /// Writes an object, replacing any existing object of that name.
-    pub fn put(&self, path: &str, chunks: Vec<Bytes>) -> Outcome {
+    pub fn put(&self, path: &str, chunks: Vec<Bytes>) -> StoreResult {
         self.either(
             "write",
             path,
@@ -113,7 +115,7 @@ impl Store {
 
     /// Writes an object unless one of that name exists, and returns false if one does. That may be
     /// the caller's own object, if the request had to be repeated.
-    pub fn create(&self, path: &str, chunks: Vec<Bytes>) -> Outcome<bool> {
+    pub fn create(&self, path: &str, chunks: Vec<Bytes>) -> StoreResult<bool> {
         self.either(
             "write",
             path,
@@ -122,7 +124,7 @@ impl Store {
         )
     }
 
-    pub fn delete(&self, path: &str) -> Outcome {
+    pub fn delete(&self, path: &str) -> StoreResult {
         self.either(
             "delete",
             path,
@@ -133,12 +135,12 @@ impl Store {
 
     /// Returns the sorted names in `folder`. With `after`, returns only the names of objects that
     /// sort after it.
-    pub fn list(&self, folder: &str, after: Option<&str>) -> Outcome<Vec<String>> {
+    pub fn list(&self, folder: &str, after: Option<&str>) -> StoreResult<Vec<String>> {
         self.list_at_most(folder, after, usize::MAX)
     }
 
     /// Returns the first `limit` names of objects in `folder` that sort after `after`.
-    pub fn list_page(&self, folder: &str, after: &str, limit: usize) -> Outcome<Vec<String>> {
+    pub fn list_page(&self, folder: &str, after: &str, limit: usize) -> StoreResult<Vec<String>> {
         // Every name of ours sorts after "0", and an empty name cannot be part of a path.
         let mut names = self.list_at_most(folder, Some(after.max("0")), limit.saturating_add(1))?;
         names.truncate(limit);
@@ -150,7 +152,7 @@ impl Store {
         folder: &str,
         after: Option<&str>,
         limit: usize,
-    ) -> Outcome<Vec<String>> {
+    ) -> StoreResult<Vec<String>> {
         let mut names = self.either(
             "list",
             folder,
@@ -164,7 +166,7 @@ impl Store {
     }
 
     /// Creates the directory, and removes the partial files of crashed writers.
-    pub fn prepare(&self) -> Outcome {
+    pub fn prepare(&self) -> StoreResult {
         let in_directory = |directory: &Directory| directory.prepare(self.access);
         self.either("make", "", in_directory, |_| Ok(()))
     }
@@ -174,15 +176,14 @@ impl Store {
         verb: &str,
         path: &str,
         in_directory: impl FnOnce(&Directory) -> std::io::Result<T>,
-        in_bucket: impl FnOnce(&Bucket) -> Outcome<T>,
-    ) -> Outcome<T> {
+        in_bucket: impl FnOnce(&Bucket) -> StoreResult<T>,
+    ) -> StoreResult<T> {
         let outcome = match &*self.backend {
-            Backend::Directory(directory) => in_directory(directory).map_err(|error| {
-                Error::new(Reason::StoreFailed, ErrorKind::Other, "").why(error.to_string())
-            }),
+            Backend::Directory(directory) => in_directory(directory)
+                .map_err(|error| StoreError::new(StoreErrorKind::Io, error.to_string())),
             Backend::Bucket(bucket) => in_bucket(bucket),
         };
-        outcome.map_err(|error| Error {
+        outcome.map_err(|error| StoreError {
             what: format!("cannot {verb} {}/{path}", self.url.trim_end_matches('/')),
             ..error
         })
@@ -191,11 +192,25 @@ impl Store {
 
 /// Returns the error for an invalid URL. The URL is not included, because an invalid one may
 /// contain a secret.
-fn unusable(why: impl Into<String>) -> Error {
-    Error::new(
-        Reason::InvalidArchiveUrl,
-        ErrorKind::InvalidInput,
-        "the archive URL is invalid",
-    )
-    .why(why)
+fn unusable(why: impl Into<String>) -> StoreError {
+    StoreError {
+        what: "the archive URL is invalid".to_owned(),
+        ..StoreError::new(StoreErrorKind::InvalidUrl, why)
+    }
+}
+
+impl From<StoreError> for Error {
+    fn from(error: StoreError) -> Error {
+        let (reason, kind) = match error.kind {
+            StoreErrorKind::InvalidUrl => (Reason::InvalidArchiveUrl, ErrorKind::InvalidInput),
+            StoreErrorKind::Denied => (Reason::StoreAccessDenied, ErrorKind::AccessDenied),
+            StoreErrorKind::Unavailable => (Reason::StoreFailed, ErrorKind::Unavailable),
+            StoreErrorKind::Io => (Reason::StoreFailed, ErrorKind::Other),
+        };
+        Error {
+            why: error.why,
+            hint: error.hint,
+            ..Error::new(reason, kind, error.what)
+        }
+    }
 }

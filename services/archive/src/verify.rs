@@ -223,7 +223,7 @@ fn read_objects(
             _ => Ok(()),
         };
         if let Err(error) = noted {
-            report.unnoted = Some(error);
+            report.unnoted = Some(error.into());
         }
         if let Some(flaw) = flaw {
             names.push(object.note());

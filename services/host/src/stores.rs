@@ -54,5 +54,6 @@ fn open_archive(config: &Config) -> Result<Option<Store>, OpenError> {
     };
     let options = config.archive.store.pairs();
     let store = Store::open(url, &options.ok_or(OpenError::ArchiveOptions)?);
-    store.map(Some).map_err(OpenError::Store)
+    let store = store.map_err(|error| OpenError::Store(error.into()))?;
+    Ok(Some(store))
 }

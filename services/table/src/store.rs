@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_archive::store::Store;
+use ottla_archive::store::{Store, StoreError};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_protocol::batch::checksum;
 use ottla_protocol::types::TopicId;
@@ -32,27 +32,27 @@ pub trait Objects: Send + Sync {
 
 impl Objects for Store {
     fn get(&self, path: &str, range: Range<u64>) -> Outcome<Option<Bytes>> {
-        self.get_range(path, range)
+        Ok(self.get_range(path, range)?)
     }
 
     fn put(&self, path: &str, bytes: Bytes) -> Outcome {
-        Store::put(self, path, vec![bytes])
+        Ok(Store::put(self, path, vec![bytes])?)
     }
 
     fn create(&self, path: &str, bytes: Bytes) -> Outcome<bool> {
-        Store::create(self, path, vec![bytes])
+        Ok(Store::create(self, path, vec![bytes])?)
     }
 
     fn list(&self, folder: &str) -> Outcome<Vec<String>> {
-        Store::list(self, folder, None)
+        Ok(Store::list(self, folder, None)?)
     }
 
     fn delete(&self, path: &str) -> Outcome {
-        Store::delete(self, path)
+        Ok(Store::delete(self, path)?)
     }
 
     fn prepare(&self) -> Outcome {
-        Store::prepare(self)
+        Ok(Store::prepare(self)?)
     }
 }
 
@@ -86,7 +86,7 @@ pub struct Tables {
 impl Tables {
     /// Opens the store without accessing it.
     pub fn open(url: &str, options: &[(String, String)]) -> Outcome<Tables> {
-        let unusable = |error: Error| Error {
+        let unusable = |error: StoreError| StoreError {
             what: "the store of the tables cannot be used".to_owned(),
             why: error.why.or_else(|| Some("it has no credentials".into())),
             ..error

@@ -64,7 +64,7 @@ impl ArchiveLocation {
     pub(super) fn announce(&self, backup_marker: &BackupMarker) -> Outcome {
         let bytes =
             serde_json::to_vec(backup_marker).expect("numbers and ids always serialize to JSON");
-        self.catalog.store.put(BACKUP_MARKER, vec![bytes.into()])
+        Ok(self.catalog.store.put(BACKUP_MARKER, vec![bytes.into()])?)
     }
 }
 

@@ -206,7 +206,7 @@ impl<'scope> Run<'_, 'scope, '_> {
                     let folder = folder(self.partition_copiers[at].task.of());
                     let path = format!("{folder}/{name}");
                     let store = &self.copier.catalog.store;
-                    let thread = scope.spawn(move || store.put(&path, chunks));
+                    let thread = scope.spawn(move || store.put(&path, chunks).map_err(Error::from));
                     self.uploads.push_back((at, name, thread));
                 }
             }

@@ -47,7 +47,7 @@ impl Catalog {
             };
             match self.store.list(&folder, None) {
                 Ok(names) => names.iter().filter_map(time).collect(),
-                Err(error) => vec![Err(error)],
+                Err(error) => vec![Err(Error::from(error))],
             }
         }))
     }
@@ -95,7 +95,7 @@ impl Catalog {
     }
 
     pub(crate) fn delete_manifest(&self, time_ms: i64) -> Outcome {
-        self.store.delete(&path(time_ms))
+        Ok(self.store.delete(&path(time_ms))?)
     }
 
     pub(crate) fn no_backup(&self) -> Error {
@@ -158,6 +158,7 @@ impl Catalog {
             )
             .why(error.to_string())
         })?;
-        self.store.put(&path(manifest.time_ms), vec![bytes.into()])
+        let path = path(manifest.time_ms);
+        Ok(self.store.put(&path, vec![bytes.into()])?)
     }
 }

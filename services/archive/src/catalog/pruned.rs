@@ -38,6 +38,6 @@ impl Catalog {
 
     pub(crate) fn put_pruned(&self, pruned: &Pruned) -> Outcome {
         let bytes = serde_json::to_vec(pruned).expect("numbers always serialize to JSON");
-        self.store.put(PATH, vec![bytes.into()])
+        Ok(self.store.put(PATH, vec![bytes.into()])?)
     }
 }

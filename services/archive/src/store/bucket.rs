@@ -12,12 +12,11 @@ use futures_util::{StreamExt, TryStreamExt};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use object_store::path::Path;
 use object_store::{ClientOptions, GetOptions, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
-use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::watch;
 
 use super::options::Options;
-use super::{roles, unusable};
+use super::{StoreError, StoreErrorKind, StoreResult, roles, unusable};
 use ottla_storage::archive::BufferPool;
 
 /// The timeout of a whole call, as a multiple of the request timeout. A listing may consist of many
@@ -61,7 +60,7 @@ impl Drop for Bucket {
 }
 
 impl Bucket {
-    pub(super) fn open(path: &str, query: &str, given: &[(String, String)]) -> Outcome<Bucket> {
+    pub(super) fn open(path: &str, query: &str, given: &[(String, String)]) -> StoreResult<Bucket> {
         let (name, prefix) = path.split_once('/').unwrap_or((path, ""));
         if !is_name(name) {
             return Err(unusable(
@@ -110,7 +109,7 @@ impl Bucket {
         path: &str,
         range: &Range<u64>,
         buffers: &BufferPool,
-    ) -> Outcome<Option<Bytes>> {
+    ) -> StoreResult<Option<Bytes>> {
         let options = GetOptions::default().with_range(Some(range.clone()));
         self.wait(async {
             let found = match self.s3.get_opts(&self.path(path), options).await {
@@ -139,7 +138,7 @@ impl Bucket {
     }
 
     /// Returns false if the mode forbids replacing the object, and it exists.
-    pub(super) fn put(&self, path: &str, chunks: &[Bytes], mode: PutMode) -> Outcome<bool> {
+    pub(super) fn put(&self, path: &str, chunks: &[Bytes], mode: PutMode) -> StoreResult<bool> {
         let path = self.path(path);
         let put = async |s3: &AmazonS3| {
             let payload = chunks.iter().cloned().collect();
@@ -163,7 +162,7 @@ impl Bucket {
         })
     }
 
-    pub(super) fn delete(&self, path: &str) -> Outcome {
+    pub(super) fn delete(&self, path: &str) -> StoreResult {
         self.wait(self.s3.delete(&self.path(path)))
     }
 
@@ -172,7 +171,7 @@ impl Bucket {
         folder: &str,
         after: Option<&str>,
         limit: usize,
-    ) -> Outcome<Vec<String>> {
+    ) -> StoreResult<Vec<String>> {
         let name = |path: Path| path.filename().unwrap_or_default().to_owned();
         let prefix = self.path(folder);
         if let Some(after) = after {
@@ -196,7 +195,7 @@ impl Bucket {
             .collect()
     }
 
-    fn wait<T>(&self, call: impl Future<Output = object_store::Result<T>>) -> Outcome<T> {
+    fn wait<T>(&self, call: impl Future<Output = object_store::Result<T>>) -> StoreResult<T> {
         let mut cancelled = self.cancelled.subscribe();
         self.handle.block_on(async {
             tokio::select! {
@@ -210,7 +209,7 @@ impl Bucket {
         })
     }
 
-    fn explained(&self, error: &object_store::Error) -> Error {
+    fn explained(&self, error: &object_store::Error) -> StoreError {
         // A store that rejects a signature quotes the request, including its session token.
         let hide = |text: String, secret| text.replace(secret, "[hidden]");
         let text = self.options.secrets().fold(causes(error), hide);
@@ -234,16 +233,16 @@ impl Bucket {
         }
         // Listings report every HTTP status as the same kind of error, so inspect the text.
         if text.contains("403 Forbidden") || text.contains("401 Unauthorized") {
-            Error::new(Reason::StoreAccessDenied, ErrorKind::AccessDenied, "")
-                .why(format!("the credentials are refused; {why}"))
+            let why = format!("the credentials are refused; {why}");
+            StoreError::new(StoreErrorKind::Denied, why)
         } else {
             failed(&why)
         }
     }
 }
 
-fn failed(why: &str) -> Error {
-    Error::new(Reason::StoreFailed, ErrorKind::Unavailable, "").why(why)
+fn failed(why: &str) -> StoreError {
+    StoreError::new(StoreErrorKind::Unavailable, why)
 }
 
 fn causes(error: &(dyn std::error::Error + 'static)) -> String {
@@ -266,24 +265,23 @@ fn is_name(text: &str) -> bool {
 }
 
 /// Returns the credential options of the platform's role, if no access key is given.
-fn role(options: &Options) -> Outcome<Vec<(Key, String)>> {
+fn role(options: &Options) -> StoreResult<Vec<(Key, String)>> {
     let has_key = ["access_key_id", "secret_access_key"]
         .iter()
         .all(|name| options.text(name).is_some());
     if options.parsed("instance_credentials", false)? || has_key {
         return Ok(Vec::new());
     }
-    roles::of_environment().ok_or_else(|| {
-        Error::new(
-            Reason::StoreAccessDenied,
-            ErrorKind::AccessDenied,
-            "there are no credentials for the archive",
-        )
-        .hint("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give the container a role")
+    let hint = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give the container a role";
+    roles::of_environment().ok_or_else(|| StoreError {
+        kind: StoreErrorKind::Denied,
+        what: "there are no credentials for the archive".to_owned(),
+        why: None,
+        hint: Some(hint.to_owned()),
     })
 }
 
-fn builder(options: &Options, timeout: Duration) -> Outcome<AmazonS3Builder> {
+fn builder(options: &Options, timeout: Duration) -> StoreResult<AmazonS3Builder> {
     let role = role(options)?;
     if !options.text("region").is_none_or(is_name) {
         return Err(unusable("the region must be a name such as eu-west-1"));

@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-use ottla_client::error::Outcome;
-
-use super::unusable;
+use super::{StoreResult, unusable};
 
 /// The known options, each with the environment variables that it falls back on.
 const KNOWN: [(&str, &[&str]); 11] = [
@@ -26,7 +24,7 @@ const SECRET: [&str; 2] = ["secret_access_key", "session_token"];
 pub(super) struct Options(BTreeMap<String, String>);
 
 impl Options {
-    pub(super) fn gather(query: &str, given: &[(String, String)]) -> Outcome<Options> {
+    pub(super) fn gather(query: &str, given: &[(String, String)]) -> StoreResult<Options> {
         let mut all = BTreeMap::new();
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, "true"));
@@ -71,7 +69,7 @@ impl Options {
         Some(self.0.get(name)?.trim()).filter(|value| !value.is_empty())
     }
 
-    pub(super) fn parsed<T: FromStr>(&self, name: &str, default: T) -> Outcome<T> {
+    pub(super) fn parsed<T: FromStr>(&self, name: &str, default: T) -> StoreResult<T> {
         self.text(name).map_or(Ok(default), |text| {
             text.parse()
                 .map_err(|_| unusable(format!("\"{text}\" is not a valid value for {name}")))
