@@ -9,6 +9,7 @@ use std::fmt;
 
 use ottla_protocol::error::ErrorCode;
 use ottla_service::{Failure, FailureKind};
+use ottla_store::{StoreError, StoreErrorKind};
 
 pub use reason::Reason;
 
@@ -154,6 +155,22 @@ impl Error {
     /// Builds the error for an operation on a partition that has no leader.
     pub(crate) fn leader_not_available(doing: &str) -> Self {
         Self::broker(doing, ErrorCode::LEADER_NOT_AVAILABLE.0, None)
+    }
+}
+
+impl From<StoreError> for Error {
+    fn from(error: StoreError) -> Error {
+        let (reason, kind) = match error.kind {
+            StoreErrorKind::InvalidUrl => (Reason::InvalidArchiveUrl, ErrorKind::InvalidInput),
+            StoreErrorKind::Denied => (Reason::StoreAccessDenied, ErrorKind::AccessDenied),
+            StoreErrorKind::Unavailable => (Reason::StoreFailed, ErrorKind::Unavailable),
+            StoreErrorKind::Io => (Reason::StoreFailed, ErrorKind::Other),
+        };
+        Error {
+            why: error.why,
+            hint: error.hint,
+            ..Error::new(reason, kind, error.what)
+        }
     }
 }
 

@@ -9,10 +9,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_archive::catalog::Catalog;
-use ottla_archive::store::Store;
 use ottla_client::error::Error;
 use ottla_config::tier::TierConfig;
 use ottla_protocol::types::TopicId;
+use ottla_store::Store;
 use ottla_tier::store::{Completion, ObjectStore};
 use tokio::runtime::{Builder, Runtime};
 

@@ -18,6 +18,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("libs/security", &[]),
     ("libs/net", &[]),
     ("libs/platform", &[]),
+    ("libs/store", &["ottla-security", "ottla-storage"]),
     ("libs/service", &["ottla-platform", "ottla-protocol"]),
     (
         "client",
@@ -28,6 +29,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "ottla-security",
             "ottla-protocol",
             "ottla-state",
+            "ottla-store",
         ],
     ),
     ("state", &["ottla-protocol"]),
@@ -45,6 +47,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "ottla-storage",
             "ottla-state-engine",
             "ottla-state",
+            "ottla-store",
             "ottla-client",
         ],
     ),
@@ -65,12 +68,12 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "services/table",
         &[
-            "ottla-archive",
             "ottla-client",
             "ottla-protocol",
             "ottla-rows",
             "ottla-security",
             "ottla-state",
+            "ottla-store",
         ],
     ),
     (
@@ -171,6 +174,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         &[
             "ottla-platform",
             "ottla-service",
+            "ottla-store",
             "ottla-protocol",
             "ottla-controller",
             "ottla-config",
@@ -195,6 +199,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "ottla-protocol",
             "ottla-security",
             "ottla-state",
+            "ottla-store",
             "ottla-storage",
             "ottla-controller",
             "ottla-config",
@@ -220,6 +225,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "ottla-rows",
             "ottla-security",
             "ottla-state",
+            "ottla-store",
             "ottla-http",
             "ottla-protocol",
             "ottla-client",

@@ -1,8 +1,8 @@
 //! `ottla backup`: the subcommands, and the code that locates the archive for them.
 
 use clap::{Args, Subcommand};
-use ottla_archive::store::Store;
 use ottla_client::values::key_value;
+use ottla_store::Store;
 
 use crate::arguments::ClientArgs;
 use crate::commands::whole_names;

@@ -22,9 +22,9 @@ use std::{io, thread};
 use ottla_client::cluster::Cluster;
 use ottla_client::error::Outcome;
 use ottla_protocol::types::TopicId;
+use ottla_store::Store;
 
 use crate::format::{Manifest, Topic};
-use crate::store::Store;
 use failure_log::FailureLog;
 use location::{ArchiveLocation, Initializer};
 use manifest_writer::ManifestWriter;

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_store::Store;
 use serde_json::{Value, json};
 
 use crate::format::VERSION;
-use crate::store::Store;
 
 mod manifests;
 mod objects;

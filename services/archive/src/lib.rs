@@ -1,7 +1,7 @@
 //! Backs up a cluster's logs to a directory or an object store, and restores or reads them from
 //! there.
 //!
-//! [`store`] stores bytes under names, [`format`](mod@format) defines their meaning, and
+//! [`ottla_store`] stores bytes under names, [`format`](mod@format) defines their meaning, and
 //! [`catalog`] combines the two for the other modules. The whole crate is a client of the cluster:
 //! it never opens a log directory.
 
@@ -14,5 +14,4 @@ mod parallel;
 pub mod prune;
 pub mod restore;
 pub mod settings;
-pub mod store;
 pub mod verify;

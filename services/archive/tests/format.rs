@@ -6,10 +6,10 @@ use ottla_archive::catalog::{Catalog, Cause, Part, arrange};
 use ottla_archive::format::{
     Draft, Kind, Manifest, Name, PartitionOffsets, Piece, Seal, Topic, decode, decode_head,
 };
-use ottla_archive::store::Store;
 use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::types::{Offset, TopicId};
 use ottla_storage::log::{AppendTimeMetadata, Span};
+use ottla_store::Store;
 use proptest::prelude::*;
 use proptest::sample::Index;
 use proptest::test_runner::RngSeed;

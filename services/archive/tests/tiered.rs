@@ -8,11 +8,11 @@ use ottla_archive::catalog::{Catalog, Part};
 use ottla_archive::format::{Draft, Manifest, Name, PartitionOffsets, Piece, Topic};
 use ottla_archive::prune::prune;
 use ottla_archive::settings::Settings;
-use ottla_archive::store::Store;
 use ottla_archive::verify::verify;
 use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::types::{Offset, TopicId};
 use ottla_storage::archive::{IndexName, checksum, folder, index_folder};
+use ottla_store::Store;
 use tempfile::TempDir;
 use uuid::Uuid;
 

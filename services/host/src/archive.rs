@@ -5,11 +5,11 @@ use std::sync::atomic::Ordering;
 
 use ottla_archive::archiver::{Archiver, Host, LocalLog, Placement, View};
 use ottla_archive::format::Topic;
-use ottla_archive::store::Store;
 use ottla_client::cluster::Cluster;
 use ottla_client::error::Error;
 use ottla_config::memory::Budget;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
+use ottla_store::Store;
 
 use crate::local_broker::LocalBroker;
 

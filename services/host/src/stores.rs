@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use ottla_archive::store::Store;
 use ottla_client::error::Error;
 use ottla_config::Config;
+use ottla_store::Store;
 use ottla_table::Tables;
 use ottla_table::catalog::Catalog;
 use ottla_tier::store::ObjectStore;

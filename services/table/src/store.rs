@@ -8,10 +8,10 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_archive::store::{Store, StoreError};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_protocol::batch::checksum;
 use ottla_protocol::types::TopicId;
+use ottla_store::{Store, StoreError};
 
 use crate::metadata::{Metadata, VERSIONS_KEPT};
 use crate::{damaged, random_uuid};

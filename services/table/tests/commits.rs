@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
-use ottla_archive::store::Store;
 use ottla_client::cluster::{ClientOptions, Cluster};
 use ottla_client::error::{Error, Outcome};
 use ottla_client::state::Remote;
@@ -18,6 +17,7 @@ use ottla_protocol::schema_id::{Part, SchemaId};
 use ottla_protocol::types::TopicId;
 use ottla_rows::Schemas;
 use ottla_schema::Schema;
+use ottla_store::Store;
 use ottla_table::{Committer, Definition, Objects, Source, Tables};
 use ottla_testkit::broker::Broker;
 use ottla_testkit::tier::quick_or_long;

@@ -10,12 +10,12 @@ use ottla_client::configuration::{self, Resource};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::values::epoch_ms;
 use ottla_storage::archive::mark_path;
+use ottla_store::Store;
 use serde::{Deserialize, Serialize};
 
 use super::{PartitionId, Shared, View};
 use crate::catalog::Catalog;
 use crate::format::SIZE_BYTES_MAX;
-use crate::store::Store;
 
 const BACKUP_MARKER: &str = "keeper/bulletin.json";
 /// How many polls a broker waits for the manifest writer to initialize the archive before it

@@ -11,12 +11,12 @@ use ottla_state::query::{Answer, PartitionQuery, Query};
 use ottla_state::{At, Refusal, StateError};
 use ottla_state_engine::archive::Archive;
 use ottla_state_engine::partition::Limits;
+use ottla_store::Store;
 
 use super::cache::ObjectCache;
 use super::cut::CutFinder;
 use super::{Archived, Watch, failed, log};
 use crate::catalog::Catalog;
-use crate::store::Store;
 
 pub struct ServedArchive {
     store: Store,

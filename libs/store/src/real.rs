@@ -7,17 +7,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use object_store::PutMode;
-use ottla_client::error::{Error, ErrorKind, Reason};
 
 mod bucket;
 mod directory;
-mod error;
 mod options;
 mod roles;
 
+use crate::{StoreError, StoreErrorKind, StoreResult};
 use bucket::Bucket;
 use directory::{Access, Directory, Existing};
-pub use error::{StoreError, StoreErrorKind, StoreResult};
 use ottla_storage::archive::BufferPool;
 
 #[derive(Clone)]
@@ -58,7 +56,8 @@ impl Store {
     }
 
     /// Returns a clone with a buffer pool, for a job that reads many objects and retains none.
-    pub(crate) fn reusing_memory(&self) -> Store {
+    #[must_use]
+    pub fn reusing_memory(&self) -> Store {
         Store {
             buffers: Some(BufferPool::default()),
             ..self.clone()
@@ -196,21 +195,5 @@ fn unusable(why: impl Into<String>) -> StoreError {
     StoreError {
         what: "the archive URL is invalid".to_owned(),
         ..StoreError::new(StoreErrorKind::InvalidUrl, why)
-    }
-}
-
-impl From<StoreError> for Error {
-    fn from(error: StoreError) -> Error {
-        let (reason, kind) = match error.kind {
-            StoreErrorKind::InvalidUrl => (Reason::InvalidArchiveUrl, ErrorKind::InvalidInput),
-            StoreErrorKind::Denied => (Reason::StoreAccessDenied, ErrorKind::AccessDenied),
-            StoreErrorKind::Unavailable => (Reason::StoreFailed, ErrorKind::Unavailable),
-            StoreErrorKind::Io => (Reason::StoreFailed, ErrorKind::Other),
-        };
-        Error {
-            why: error.why,
-            hint: error.hint,
-            ..Error::new(reason, kind, error.what)
-        }
     }
 }
