@@ -7,7 +7,7 @@ pub mod schemas;
 use std::sync::Arc;
 
 use ottla_state_engine::archive::Archive;
-use ottla_tier::store::ObjectStore;
+use ottla_tier::store::TierStore;
 
 use crate::services::links::Runner;
 use crate::services::schemas::Catalog;
@@ -19,7 +19,7 @@ pub struct Services {
     /// The archive from which topic states that are older than the local log are read.
     pub archive: Option<Arc<dyn Archive>>,
     /// The store of the remote tier.
-    pub tier_store: Option<Arc<dyn ObjectStore>>,
+    pub tier_store: Option<TierStore>,
     /// The links that copy topics from other clusters.
     pub links: Option<Arc<dyn Runner>>,
 }

@@ -9,7 +9,7 @@ use std::fmt;
 
 use ottla_protocol::error::ErrorCode;
 use ottla_service::{Failure, FailureKind};
-use ottla_store::{StoreError, StoreErrorKind};
+use ottla_store::{MarkerKind, StoreError, StoreErrorKind};
 
 pub use reason::Reason;
 
@@ -163,8 +163,16 @@ impl From<StoreError> for Error {
         let (reason, kind) = match error.kind {
             StoreErrorKind::InvalidUrl => (Reason::InvalidArchiveUrl, ErrorKind::InvalidInput),
             StoreErrorKind::Denied => (Reason::StoreAccessDenied, ErrorKind::AccessDenied),
-            StoreErrorKind::Unavailable => (Reason::StoreFailed, ErrorKind::Unavailable),
+            StoreErrorKind::Unavailable | StoreErrorKind::TimedOut | StoreErrorKind::Cancelled => {
+                (Reason::StoreFailed, ErrorKind::Unavailable)
+            }
             StoreErrorKind::Io => (Reason::StoreFailed, ErrorKind::Other),
+            StoreErrorKind::MarkerMissing(MarkerKind::Archive) => {
+                (Reason::ArchiveMarkerMissing, ErrorKind::Conflict)
+            }
+            StoreErrorKind::MarkerMissing(MarkerKind::Tables) => {
+                (Reason::TableMarkerMissing, ErrorKind::Conflict)
+            }
         };
         Error {
             why: error.why,
@@ -178,9 +186,10 @@ impl From<StoreError> for Error {
 impl From<Error> for Failure {
     fn from(error: Error) -> Failure {
         let kind = match error.reason {
-            Reason::StoreFailed | Reason::StoreAccessDenied | Reason::ArchiveMarkerMissing => {
-                FailureKind::Store
-            }
+            Reason::StoreFailed
+            | Reason::StoreAccessDenied
+            | Reason::ArchiveMarkerMissing
+            | Reason::TableMarkerMissing => FailureKind::Store,
             _ => FailureKind::Transient,
         };
         Failure {
@@ -222,4 +231,32 @@ pub fn write_report(
         write!(out, "\n  hint: {hint}")?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_store::Marker;
+    use ottla_store::fake::{Fake, Fault};
+
+    use super::*;
+
+    #[test]
+    fn the_errors_of_a_store_keep_their_ids_and_count_as_failures_of_the_store() {
+        let fake = Fake::immediate("/fake");
+        let store = fake.store("test");
+        fake.lock().faults.outage = Some(("delete", Fault::Fails));
+        let cases = [
+            (store.delete("a"), "E2041"),
+            (Marker::archive("1").check(&store), "E2060"),
+            (Marker::tables("1").check(&store), "E2112"),
+        ];
+        for (result, id) in cases {
+            let error = result.unwrap_err();
+            let failure = Failure::from(Error::from(error.clone()));
+            assert_eq!(failure.kind, FailureKind::Store);
+            assert_eq!(failure.id, id);
+            assert_eq!(failure.cause, error.to_string());
+            assert_eq!(failure.hint, error.hint);
+        }
+    }
 }

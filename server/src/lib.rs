@@ -12,7 +12,6 @@ pub mod start;
 pub mod startup_job;
 pub mod systemd;
 pub mod tasks;
-mod tier_store;
 
 pub use ottla_broker::observe::logging;
 pub use ottla_host::OpenError;

@@ -18,7 +18,6 @@ use crate::executor::TaskGroup;
 use crate::signals::Signals;
 use crate::start::{EndError, Running, StartError, Starting, Storage};
 use crate::startup_job::{self, StartupJob};
-use crate::tier_store::TierStore;
 
 /// The reason why a node did not start.
 #[derive(Debug)]
@@ -100,8 +99,7 @@ impl Node {
                 .metadata_dir()
                 .map(|dir| Arc::new(home(dir)) as Arc<dyn StateStoreHome>);
         }
-        let stores = Stores::open(&config, |store| TierStore::new(store, &config.tier));
-        let stores = stores.map_err(NodeError::Stores)?;
+        let stores = Stores::open(&config).map_err(NodeError::Stores)?;
         let starting = Starting::bind(config).map_err(NodeError::Broker)?;
         let parts = NodeParts {
             config: Arc::clone(&starting.config),

@@ -35,8 +35,3 @@ pub fn checksum(bytes: &[u8]) -> u64 {
 pub fn folder((topic_id, partition): (TopicId, i32)) -> String {
     format!("{RECORDS_FOLDER}/{}/{partition}", topic_id.0)
 }
-
-/// Returns the path of the file that marks a store as the archive with this `ottla.archive.id`.
-pub fn mark_path(id: &str) -> String {
-    format!("keeper/mark-{id}")
-}

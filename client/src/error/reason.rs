@@ -115,5 +115,7 @@ reasons! {
     NoTable = "E2110",
     TableDamaged = "E2111",
     TableConflict = "E2112",
+    // This cause has its own name only because another broker may have the marker.
+    TableMarkerMissing = "E2112",
     TableRowsFailed = "E2113",
 }

@@ -2,9 +2,11 @@
 
 use std::fmt;
 
+use crate::MarkerKind;
+
 pub type StoreResult<T = ()> = Result<T, StoreError>;
 
-/// The cause of an error. Unless it is `InvalidUrl`, a write that failed may still take effect.
+/// The cause of an error. Whatever it is, a write that has failed may still take effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoreErrorKind {
     /// The URL or one of its options must be corrected.
@@ -15,6 +17,11 @@ pub enum StoreErrorKind {
     Unavailable,
     /// The file system of a directory has returned an error.
     Io,
+    TimedOut,
+    /// The caller's session has been cancelled.
+    Cancelled,
+    /// The store works, but it is not the one that the cluster has initialized.
+    MarkerMissing(MarkerKind),
 }
 
 /// A failure, with up to three sentences for people: what happened, why, and what to do next.
@@ -27,14 +34,18 @@ pub struct StoreError {
 }
 
 impl StoreError {
-    /// The caller of a request adds `what`.
+    /// A call replaces `what` with its operation and its path.
     pub(crate) fn new(kind: StoreErrorKind, why: impl Into<String>) -> StoreError {
         StoreError {
             kind,
-            what: String::new(),
+            what: "cannot use the store".to_owned(),
             why: Some(why.into()),
             hint: None,
         }
+    }
+
+    pub(crate) fn timed_out() -> StoreError {
+        StoreError::new(StoreErrorKind::TimedOut, "the store's response timed out")
     }
 
     pub(crate) fn hint(self, hint: impl Into<String>) -> StoreError {

@@ -1,7 +1,28 @@
-//! The object store of archives, remote tiers and tables.
+//! The object store of archives, remote tiers and tables: a directory, a prefix in an S3-compatible
+//! bucket, or a [`fake`] in memory.
+//!
+//! An object is written atomically, and is durable when its write has succeeded. A request that has
+//! failed or timed out may still take effect later, and any request may take effect twice.
+//!
+//! No caller's thread touches a file or a socket, so a caller can always give up. Two stores share
+//! no thread and no lock. The feature `real` adds the directory and the bucket; without it the
+//! crate needs neither tokio nor an HTTP client.
 
+#![cfg_attr(not(feature = "real"), allow(dead_code))]
+
+mod backend;
 mod error;
+pub mod fake;
+mod marker;
+pub mod pending;
+mod pool;
+#[cfg(feature = "real")]
 mod real;
+mod session;
+mod store;
 
+pub use backend::{Operation, Request, Response};
 pub use error::{StoreError, StoreErrorKind, StoreResult};
-pub use real::Store;
+pub use marker::{Marker, MarkerKind};
+pub use session::Threads;
+pub use store::{Call, Store};

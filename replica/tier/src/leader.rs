@@ -23,6 +23,7 @@ use ottla_controller::{Command, CommandReply};
 use ottla_protocol::types::Offset;
 use ottla_replica::partition::{Partition, TierView};
 use ottla_storage::archive::{IndexName, Name, folder, index_folder};
+use ottla_store::pending::Pending;
 
 use crate::cache::Value;
 use crate::garbage::{Garbage, Trash};
@@ -287,10 +288,13 @@ impl<'a> Leader<'a> {
             start: start.max(own_start),
             index: index.map(|index| (self.state.index.version, index)),
         };
-        let call = self.tier.call("change the metadata".to_owned(), |done| {
-            let reply = Box::new(|reply| done.complete(Ok(reply)));
-            (self.tier.submit)(Command::AlterTier(change), reply);
-        });
+        let reply = Pending::<Result<CommandReply, String>>::default();
+        let done = reply.completion();
+        let on_reply = Box::new(|reply| done.complete(Ok(reply)));
+        (self.tier.submit)(Command::AlterTier(change), on_reply);
+        let call = self
+            .tier
+            .call("change the metadata".to_owned(), Box::pin(reply));
         self.state = match call.result().await.map_err(TierError::superseded)? {
             CommandReply::TierAltered(state) => state.map_err(TierError::superseded)?.into(),
             CommandReply::Refused(refusal) => return Err(TierError::superseded(refusal)),

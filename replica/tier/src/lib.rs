@@ -5,7 +5,7 @@
 //! commits the name of that index to the metadata (`leader.rs`). Each replica then releases its own
 //! segments (`release.rs`). Readers get the records back through a cache (`read.rs`).
 //!
-//! The crate has no thread, socket or clock of its own. It calls an [`ObjectStore`], and its work
+//! The crate has no thread, socket or clock of its own. It calls a [`TierStore`], and its work
 //! is a set of futures that two background tasks poll, so the simulator runs the same code.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
@@ -57,7 +57,7 @@ use cache::Cache;
 use disk_cache::DiskCache;
 use loader::Queue;
 use memory::Memory;
-use store::ObjectStore;
+use store::TierStore;
 
 /// A topic id and a partition index.
 pub type PartitionId = (TopicId, i32);
@@ -69,7 +69,7 @@ pub type Submit = Box<dyn Fn(Command, Box<dyn FnOnce(CommandReply) + Send>) + Se
 pub struct Tier {
     node_id: BrokerId,
     /// `None` if tiered storage is turned off on this broker.
-    store: Option<Arc<dyn ObjectStore>>,
+    store: Option<TierStore>,
     submit: Submit,
     clock: Arc<dyn Clock>,
     live_config: Arc<LiveConfig>,
@@ -92,13 +92,14 @@ impl Tier {
     pub fn new(
         replicas: &ReplicaManager,
         board: Board,
-        store: Option<Arc<dyn ObjectStore>>,
+        store: Option<TierStore>,
         submit: Submit,
         seed: u64,
     ) -> Arc<Tier> {
+        let store = store.filter(|_| replicas.config.has_tier());
         Arc::new(Tier {
             node_id: replicas.node_id,
-            store: store.filter(|_| replicas.config.has_tier()),
+            store: store.map(|store| store.with_own_threads(&replicas.config.tier)),
             submit,
             clock: Arc::clone(&replicas.clock),
             live_config: Arc::clone(&replicas.live_config),

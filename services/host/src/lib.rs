@@ -63,11 +63,11 @@ impl Copies {
     /// Returns the services for the broker's constructor, except for the schema registry.
     pub fn services(&self) -> Services {
         let cache_bytes = self.local.config.memory.bytes_for(Budget::ARCHIVE_READS);
-        let store = self.stores.archive_reads.clone();
+        let store = self.stores.archive.clone();
         Services {
             schema_registry: None,
             archive: store.map(|store| Arc::new(ServedArchive::new(store, cache_bytes)) as _),
-            tier_store: self.stores.tier.clone(),
+            tier_store: self.stores.tier(),
             links: Some(Arc::clone(&self.links) as _),
         }
     }

@@ -1,23 +1,19 @@
 //! Opens the stores that the configuration names. Nothing here contacts them, because an
 //! unreachable store must not prevent the broker from starting.
 
-use std::sync::Arc;
-
+use ottla_archive::catalog::Catalog as ArchiveCatalog;
 use ottla_client::error::Error;
 use ottla_config::Config;
+use ottla_protocol::types::TopicId;
 use ottla_store::Store;
 use ottla_table::Tables;
 use ottla_table::catalog::Catalog;
-use ottla_tier::store::ObjectStore;
+use ottla_tier::store::{Answer, TierStore};
 
-/// The stores of a node. The archive is opened once for each user, because each cancels its own
-/// requests when it stops.
+/// The stores of a node. The tier and the queries of past states open sessions of the archive.
 #[derive(Default)]
 pub struct Stores {
     pub archive: Option<Store>,
-    /// The archive, for queries of past states.
-    pub archive_reads: Option<Store>,
-    pub tier: Option<Arc<dyn ObjectStore>>,
     pub tables: Option<Tables>,
     pub catalog: Option<Catalog>,
 }
@@ -30,21 +26,23 @@ pub enum OpenError {
 }
 
 impl Stores {
-    /// `as_tier` makes the tier's store from the archive.
-    pub fn open(
-        config: &Config,
-        as_tier: impl FnOnce(Store) -> Arc<dyn ObjectStore>,
-    ) -> Result<Stores, OpenError> {
+    pub fn open(config: &Config) -> Result<Stores, OpenError> {
         Ok(Stores {
             archive: open_archive(config)?,
-            archive_reads: open_archive(config)?,
-            tier: open_archive(config)?
-                .filter(|_| config.has_tier())
-                .map(as_tier),
             tables: crate::tables::open(config).map_err(OpenError::Store)?,
             catalog: Catalog::open(&config.table.catalog_settings()).map_err(OpenError::Store)?,
         })
     }
+
+    pub(crate) fn tier(&self) -> Option<TierStore> {
+        let store = self.archive.clone()?;
+        Some(TierStore { store, has_backup })
+    }
+}
+
+fn has_backup(store: &Store, topic_id: TopicId) -> Answer<bool> {
+    let found = store.start_job(move |store| ArchiveCatalog::open(store)?.has_backup_of(topic_id));
+    Box::pin(async move { found.await.map_err(|error| error.summary()) })
 }
 
 fn open_archive(config: &Config) -> Result<Option<Store>, OpenError> {

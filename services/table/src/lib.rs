@@ -24,7 +24,6 @@ mod sweep;
 mod table;
 mod tracker;
 pub mod verify;
-mod watched;
 
 use ottla_client::error::{Error, ErrorKind, Reason};
 use rand::rngs::StdRng;
@@ -34,7 +33,7 @@ pub use committer::Committer;
 pub use metadata::Metadata;
 pub use position::Position;
 pub use properties::{Definition, Properties};
-pub use store::{Head, Objects, Part, TableStore, Tables};
+pub use store::{Head, Part, TableStore, Tables};
 pub use table::Source;
 
 fn random_bytes<const N: usize>() -> [u8; N] {

@@ -22,7 +22,6 @@ use crate::committer::Committer;
 use crate::properties::{Definition, Properties};
 use crate::store::{Head, Tables};
 use crate::table::Source;
-use crate::watched::Watched;
 
 /// With two threads, the first commit of a large topic does not stop all other tables.
 const THREADS: usize = 2;
@@ -89,10 +88,9 @@ struct Job {
 
 impl Service {
     pub fn start(tables: Tables, catalog: Option<Catalog>, host: impl Host) -> io::Result<Service> {
-        let store = Arc::new(Watched::new(tables.objects));
         let service = Service(Arc::new(Shared {
             host: Box::new(host),
-            tables: Tables::new(store.clone(), &tables.location),
+            tables,
             catalog,
             new_marker: crate::random_uuid().to_string(),
             jobs: Mutex::default(),
@@ -105,7 +103,7 @@ impl Service {
         }
         let shared = Arc::clone(&service.0);
         let builder = thread::Builder::new().name("tables-watch".to_owned());
-        builder.spawn(move || shared.report_waits(&store))?;
+        builder.spawn(move || shared.report_waits())?;
         Ok(service)
     }
 }
@@ -140,11 +138,11 @@ impl Shared {
     }
 
     /// Reports a store that hangs. The threads that wait for it cannot.
-    fn report_waits(&self, store: &Watched) {
+    fn report_waits(&self) {
         let mut reported = Vec::new();
         while self.is_running() {
             thread::sleep(Duration::from_secs(1));
-            let wait = store.longest_wait();
+            let wait = self.tables.store.longest_wait();
             let [least, most] = WAIT_REPORTED;
             if wait < least {
                 reported.drain(..).for_each(|id| self.host.report(id, None));

@@ -20,42 +20,6 @@ use crate::{damaged, random_uuid};
 const FILE_BYTES_MAX: u64 = 1 << 30;
 const HINT: &str = "metadata/version-hint.text";
 
-/// The operations of an object store. [`Store`] documents them.
-pub trait Objects: Send + Sync {
-    fn get(&self, path: &str, range: Range<u64>) -> Outcome<Option<Bytes>>;
-    fn put(&self, path: &str, bytes: Bytes) -> Outcome;
-    fn create(&self, path: &str, bytes: Bytes) -> Outcome<bool>;
-    fn list(&self, folder: &str) -> Outcome<Vec<String>>;
-    fn delete(&self, path: &str) -> Outcome;
-    fn prepare(&self) -> Outcome;
-}
-
-impl Objects for Store {
-    fn get(&self, path: &str, range: Range<u64>) -> Outcome<Option<Bytes>> {
-        Ok(self.get_range(path, range)?)
-    }
-
-    fn put(&self, path: &str, bytes: Bytes) -> Outcome {
-        Ok(Store::put(self, path, vec![bytes])?)
-    }
-
-    fn create(&self, path: &str, bytes: Bytes) -> Outcome<bool> {
-        Ok(Store::create(self, path, vec![bytes])?)
-    }
-
-    fn list(&self, folder: &str) -> Outcome<Vec<String>> {
-        Ok(Store::list(self, folder, None)?)
-    }
-
-    fn delete(&self, path: &str) -> Outcome {
-        Ok(Store::delete(self, path)?)
-    }
-
-    fn prepare(&self) -> Outcome {
-        Ok(Store::prepare(self)?)
-    }
-}
-
 /// One of the two Iceberg tables of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
@@ -77,7 +41,7 @@ impl Part {
 /// The tables at one `ottla.table.url`. All calls block.
 #[derive(Clone)]
 pub struct Tables {
-    pub(crate) objects: Arc<dyn Objects>,
+    pub(crate) store: Store,
     pub(crate) location: Arc<str>,
     /// The size at which a new data file is started. A file is built in memory.
     pub(crate) file_bytes: usize,
@@ -91,22 +55,21 @@ impl Tables {
             why: error.why.or_else(|| Some("it has no credentials".into())),
             ..error
         };
-        let store = Store::open(url, options).map_err(unusable)?;
+        let store = Store::open_readable_by_others(url, options).map_err(unusable)?;
         let location = match store.url() {
             url if url.starts_with("s3://") => url.to_owned(),
             path => std::path::absolute(path)
                 .map(|path| path.to_string_lossy().into_owned())
                 .map_err(|error| Error::invalid_input(format!("{path}: {error}")))?,
         };
-        let store = store.readable_by_others();
-        Ok(Tables::new(Arc::new(store), &location))
+        Ok(Tables::new(store, &location))
     }
 
-    /// `location` is the absolute URL or path under which engines find these objects.
-    pub fn new(objects: Arc<dyn Objects>, location: &str) -> Tables {
+    /// `location` is the absolute URL or path under which engines find the store's objects.
+    pub fn new(store: Store, location: &str) -> Tables {
         let location = location.trim_end_matches('/').into();
         Tables {
-            objects,
+            store,
             location,
             file_bytes: crate::merging::FILE_BYTES,
         }
@@ -199,7 +162,7 @@ impl TableStore {
     pub(crate) fn check_is_new(&self) -> Outcome {
         let is_later = |name: &String| version_of(name) > Some(1);
         for part in Part::ALL {
-            let has_hint = self.objects().get(&self.path(part, HINT), 0..1)?.is_some();
+            let has_hint = self.objects().get(&self.path(part, HINT), 1)?.is_some();
             if has_hint || self.list(part, "data")?.iter().any(is_later) {
                 let why = "the table's versions are missing, but other files of it exist; put them \
                            back, or move the topic's folder away to start a new table";
@@ -225,7 +188,9 @@ impl TableStore {
     /// version may or may not be committed.
     pub(crate) fn commit(&self, head: &Head) -> Outcome<bool> {
         let path = self.path(Part::Rows, &metadata_path(head.version));
-        self.objects().create(&path, head.metadata.to_json())
+        Ok(self
+            .objects()
+            .create(&path, vec![head.metadata.to_json()])?)
     }
 
     /// Writes the files that follow from a commit, unless they are current: the metadata of the
@@ -233,7 +198,7 @@ impl TableStore {
     pub(crate) fn publish(&self, head: &Head) -> Outcome {
         let hint = Bytes::from(head.version.to_string());
         for part in [Part::Errors, Part::Rows] {
-            if self.objects().get(&self.path(part, HINT), 0..32)? == Some(hint.clone()) {
+            if self.objects().get(&self.path(part, HINT), 32)? == Some(hint.clone()) {
                 continue;
             }
             if part == Part::Errors {
@@ -274,28 +239,28 @@ impl TableStore {
     }
 
     pub(crate) fn read_range(&self, part: Part, path: &str, range: Range<u64>) -> Outcome<Bytes> {
-        let bytes = self.objects().get(&self.path(part, path), range)?;
+        let bytes = self.objects().get_range(&self.path(part, path), range)?;
         bytes.ok_or_else(|| self.damaged(part, path, "the file does not exist"))
     }
 
     pub(crate) fn write(&self, part: Part, path: &str, bytes: Bytes) -> Outcome {
-        self.objects().put(&self.path(part, path), bytes)
+        Ok(self.objects().put(&self.path(part, path), vec![bytes])?)
     }
 
     pub(crate) fn list(&self, part: Part, folder: &str) -> Outcome<Vec<String>> {
-        self.objects().list(&self.path(part, folder))
+        Ok(self.objects().list(&self.path(part, folder), None)?)
     }
 
     pub(crate) fn delete(&self, part: Part, path: &str) -> Outcome {
-        self.objects().delete(&self.path(part, path))
+        Ok(self.objects().delete(&self.path(part, path))?)
     }
 
     pub(crate) fn damaged(&self, part: Part, path: &str, why: impl ToString) -> Error {
         damaged(&format!("{}/{path}", self.location(part)), why)
     }
 
-    fn objects(&self) -> &dyn Objects {
-        &*self.tables.objects
+    fn objects(&self) -> &Store {
+        &self.tables.store
     }
 
     fn path(&self, part: Part, path: &str) -> String {

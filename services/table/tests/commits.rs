@@ -1,15 +1,13 @@
-//! Committers in this process, on a real broker and a directory, with a fault at every request.
+//! Committers in this process, on a real broker and a fake store, with a fault at every request.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use bytes::Bytes;
 use ottla_client::cluster::{ClientOptions, Cluster};
-use ottla_client::error::{Error, Outcome};
+use ottla_client::error::Outcome;
 use ottla_client::state::Remote;
 use ottla_compat_tests::rust_client::{self as client, Producer, Record, value_record};
 use ottla_compat_tests::tier::files;
@@ -17,8 +15,8 @@ use ottla_protocol::schema_id::{Part, SchemaId};
 use ottla_protocol::types::TopicId;
 use ottla_rows::Schemas;
 use ottla_schema::Schema;
-use ottla_store::Store;
-use ottla_table::{Committer, Definition, Objects, Source, Tables};
+use ottla_store::fake::{Fake, Fault};
+use ottla_table::{Committer, Definition, Source, Tables};
 use ottla_testkit::broker::Broker;
 use ottla_testkit::tier::quick_or_long;
 use parking_lot::Mutex;
@@ -30,55 +28,6 @@ use crate::reader::{self, Replay};
 
 const PARTITIONS: i32 = 2;
 const FOREVER: Duration = Duration::from_secs(86_400);
-
-#[derive(Clone, Copy, PartialEq)]
-enum Fate {
-    Succeeds,
-    Fails,
-    /// The request takes effect, but its caller gets an error.
-    LosesAnswer,
-}
-
-/// A store that asks a script for the fate of each request.
-struct Scripted {
-    store: Store,
-    script: Mutex<Box<dyn FnMut() -> Fate + Send>>,
-}
-
-impl Scripted {
-    fn call<T>(&self, request: impl FnOnce(&dyn Objects) -> Outcome<T>) -> Outcome<T> {
-        let fate = (self.script.lock())();
-        let answer = (fate != Fate::Fails).then(|| request(&self.store));
-        let answer = answer.filter(|_| fate == Fate::Succeeds);
-        answer.unwrap_or_else(|| Err(Error::invalid_input("the script says no")))
-    }
-}
-
-impl Objects for Scripted {
-    fn get(&self, path: &str, range: Range<u64>) -> Outcome<Option<Bytes>> {
-        self.call(|store| store.get(path, range))
-    }
-
-    fn put(&self, path: &str, bytes: Bytes) -> Outcome {
-        self.call(|store| store.put(path, bytes))
-    }
-
-    fn create(&self, path: &str, bytes: Bytes) -> Outcome<bool> {
-        self.call(|store| store.create(path, bytes))
-    }
-
-    fn list(&self, folder: &str) -> Outcome<Vec<String>> {
-        self.call(|store| store.list(folder))
-    }
-
-    fn delete(&self, path: &str) -> Outcome {
-        self.call(|store| store.delete(path))
-    }
-
-    fn prepare(&self) -> Outcome {
-        self.call(|store| store.prepare())
-    }
-}
 
 struct NoSchemas;
 
@@ -96,6 +45,8 @@ impl Schemas for NoSchemas {
 #[derive(Clone)]
 struct World {
     bootstrap: String,
+    store: Fake,
+    /// The location of the tables. It has their files only after `export`.
     tables: PathBuf,
     kind: &'static str,
     producer: Arc<Mutex<(Producer, StdRng)>>,
@@ -104,12 +55,13 @@ struct World {
 impl World {
     fn start(kind: &'static str) -> Result<(World, Broker, TempDir)> {
         let broker = Broker::start_ours(|it| it.with("ottla.durability", "memory"))?;
-        // Every write of the store is synced, which takes no time in memory.
+        // The files are exported often, which takes little time in memory.
         let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?;
         client::create_topic(broker.bootstrap(), "t", PARTITIONS, &[])?;
         let producer = Producer::new(broker.bootstrap(), &[("linger.ms", "0")])?;
         let world = World {
             bootstrap: broker.bootstrap().to_owned(),
+            store: Fake::immediate(&folder.path().to_string_lossy()),
             tables: folder.path().to_owned(),
             kind,
             producer: Arc::new(Mutex::new((producer, StdRng::seed_from_u64(39)))),
@@ -127,19 +79,19 @@ impl World {
         })
     }
 
-    fn committer(&self, script: impl FnMut() -> Fate + Send + 'static) -> Result<Committer> {
-        let location = self.tables.to_string_lossy();
-        let store = Scripted {
-            store: Store::open(&location, &[])?,
-            script: Mutex::new(Box::new(script)),
-        };
+    /// `script` returns the fault of each request.
+    fn committer(
+        &self,
+        mut script: impl FnMut() -> Option<Fault> + Send + 'static,
+    ) -> Result<Committer> {
+        let store = self.store.scripted_store("committer", move |_| script());
         let id = self.connect()?.existing_topics(&["t".to_owned()])?[0].topic_id;
-        let tables = Tables::new(Arc::new(store), &location);
+        let tables = Tables::new(store, &self.tables.to_string_lossy());
         Ok(Committer::new(&tables, "t", TopicId(id), &self.tables))
     }
 
     fn healthy(&self) -> Result<Committer> {
-        self.committer(|| Fate::Succeeds)
+        self.committer(|| None)
     }
 
     fn commit(&self, committer: &mut Committer, retention: Duration) -> Outcome {
@@ -172,10 +124,23 @@ impl World {
         producer.flush(client::TIMEOUT)
     }
 
+    /// Copies the store to the location of the tables, where the reader looks for them.
+    fn export(&self) -> Result<&Path> {
+        if let Ok(folder) = reader::folder(&self.tables) {
+            std::fs::remove_dir_all(folder)?;
+        }
+        for (path, bytes) in &self.store.lock().objects {
+            let file = self.tables.join(path);
+            std::fs::create_dir_all(file.parent().unwrap())?;
+            std::fs::write(file, bytes)?;
+        }
+        Ok(&self.tables)
+    }
+
     /// Checks that the newest snapshot has all records, and that every snapshot equals a replay.
     fn check(&self) -> Result<()> {
         let replay = Replay::of(&self.bootstrap, PARTITIONS)?;
-        let snapshots = reader::snapshots(&self.tables)?;
+        let snapshots = reader::snapshots(self.export()?)?;
         for snapshot in &snapshots {
             let (found, expected) = (reader::rows(snapshot)?, replay.rows(self.kind, snapshot));
             ensure!(found == expected, "{snapshot}\n{found:?}\n{expected:?}");
@@ -196,7 +161,7 @@ impl World {
         self.commit(&mut committer, Duration::ZERO)?;
         ottla_testkit::wait::eventually(|| {
             self.commit(&mut committer, Duration::ZERO)?;
-            ensure!(reader::snapshots(&self.tables)?.len() == 1);
+            ensure!(reader::snapshots(self.export()?)?.len() == 1);
             Ok(())
         })?;
         self.check()?;
@@ -222,10 +187,12 @@ fn kills_at_every_step(kind: &'static str, retention: Duration) -> Result<()> {
         let mut outcome = Ok(());
         // A request that fails leaves the store as a lost answer to the request before it does.
         let skipped = usize::from(step % quick_or_long(8, 1) != 0);
-        for last_fate in [Fate::Fails, Fate::LosesAnswer].into_iter().skip(skipped) {
+        let last_faults = [Fault::Fails, Fault::FailsAfterApplying];
+        for last_fault in last_faults.into_iter().skip(skipped) {
             world.change()?;
-            let mut fates = std::iter::repeat_n(Fate::Succeeds, step).chain([last_fate]);
-            let mut victim = world.committer(move || fates.next().unwrap_or(Fate::Fails))?;
+            let mut faults = std::iter::repeat_n(None, step).chain([Some(last_fault)]);
+            let mut victim =
+                world.committer(move || faults.next().unwrap_or(Some(Fault::Fails)))?;
             outcome = world.commit(&mut victim, retention);
             kills += usize::from(outcome.is_err());
             world.commit(&mut survivor, retention)?;
@@ -278,7 +245,7 @@ fn two_committers(kind: &'static str) -> Result<()> {
             other_world.commit(&mut other, Duration::ZERO).unwrap();
         }
         *left = if commits > 0 { -1 } else { *left - 1 };
-        Fate::Succeeds
+        None
     })?;
     for step in (0..30).chain([1003]) {
         world.change()?;
@@ -286,7 +253,7 @@ fn two_committers(kind: &'static str) -> Result<()> {
         // The other committer may have deleted a file that this one was about to read.
         let _may_fail = world.commit(&mut first, Duration::ZERO);
         *countdown.lock() = -1;
-        let newest = reader::snapshots(&world.tables)?.pop().unwrap();
+        let newest = reader::snapshots(world.export()?)?.pop().unwrap();
         ensure!(!reader::rows(&newest)?.is_empty());
         world.commit(&mut first, Duration::ZERO)?;
         if step % 6 == 0 || step > 30 {
@@ -311,16 +278,10 @@ fn a_committer_notices_that_another_table_has_the_version_that_it_knows() -> Res
     let (world, _broker, _folder) = World::start("log")?;
     world.change()?;
     world.commit(&mut world.healthy()?, FOREVER)?;
-    let (real, away) = (
-        reader::folder(&world.tables)?,
-        world.tables.join("away/real"),
-    );
-    std::fs::create_dir(world.tables.join("away"))?;
-    std::fs::rename(&real, &away)?;
+    let real = std::mem::take(&mut world.store.lock().objects);
     let mut committer = world.healthy()?;
     world.commit(&mut committer, FOREVER)?;
-    std::fs::remove_dir_all(&real)?;
-    std::fs::rename(&away, &real)?;
+    world.store.lock().objects = real;
     world.change()?;
     world.commit(&mut committer, FOREVER)?;
     world.check()

@@ -12,12 +12,13 @@ use futures_util::{StreamExt, TryStreamExt};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use object_store::path::Path;
 use object_store::{ClientOptions, GetOptions, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
+use ottla_storage::archive::BufferPool;
 use tokio::runtime::{Handle, Runtime};
-use tokio::sync::watch;
 
 use super::options::Options;
-use super::{StoreError, StoreErrorKind, StoreResult, roles, unusable};
-use ottla_storage::archive::BufferPool;
+use super::{roles, unusable};
+use crate::backend::Answer;
+use crate::{Operation, Request, Response, StoreError, StoreErrorKind, StoreResult};
 
 /// The timeout of a whole call, as a multiple of the request timeout. A listing may consist of many
 /// pages.
@@ -43,8 +44,7 @@ pub(super) struct Bucket {
     needs_checksums: AtomicBool,
     prefix: Path,
     options: Options,
-    timeout: Duration,
-    cancelled: watch::Sender<bool>,
+    pub(super) call_timeout: Duration,
     handle: Handle,
     runtime: Option<Runtime>,
 }
@@ -68,7 +68,7 @@ impl Bucket {
             ));
         }
         let options = Options::gather(query, given)?;
-        let timeout = Duration::from_millis(options.parsed("timeout_ms", 60_000_u32)?.into());
+        let timeout = options.timeout()?;
         let _was_there = ottla_security::tls::provider().install_default();
         let build = |builder: AmazonS3Builder| {
             builder.build().map_err(|error| match causes(&error) {
@@ -93,18 +93,31 @@ impl Bucket {
             needs_checksums: AtomicBool::new(false),
             prefix,
             options,
-            timeout,
-            cancelled: watch::Sender::new(false),
+            call_timeout: timeout * TIMEOUTS_PER_CALL,
             handle: runtime.handle().clone(),
             runtime: Some(runtime),
         })
     }
 
-    pub(super) fn cancel(&self) {
-        self.cancelled.send_replace(true);
+    pub(super) fn execute(&self, request: &Request, buffers: &BufferPool) -> Answer {
+        let path = &request.path;
+        match &request.operation {
+            Operation::Get(range) => self.get(path, range, buffers).map(Response::Object),
+            Operation::Put(chunks) => self.put(path, chunks, PutMode::Overwrite),
+            Operation::Create(chunks) => self.put(path, chunks, PutMode::Create),
+            Operation::Delete => {
+                self.wait(self.s3.delete(&self.path(path)))?;
+                Ok(Response::Done)
+            }
+            Operation::List { after, limit } => {
+                let names = self.list(path, after.as_deref(), *limit)?;
+                Ok(Response::Names(names))
+            }
+            Operation::Prepare => Ok(Response::Done),
+        }
     }
 
-    pub(super) fn get(
+    fn get(
         &self,
         path: &str,
         range: &Range<u64>,
@@ -137,16 +150,15 @@ impl Bucket {
         })
     }
 
-    /// Returns false if the mode forbids replacing the object, and it exists.
-    pub(super) fn put(&self, path: &str, chunks: &[Bytes], mode: PutMode) -> StoreResult<bool> {
+    fn put(&self, path: &str, chunks: &[Bytes], mode: PutMode) -> Answer {
         let path = self.path(path);
         let put = async |s3: &AmazonS3| {
             let payload = chunks.iter().cloned().collect();
             match s3.put_opts(&path, payload, mode.clone().into()).await {
                 Err(object_store::Error::AlreadyExists { .. }) if mode == PutMode::Create => {
-                    Ok(false)
+                    Ok(Response::Exists)
                 }
-                done => done.map(|_| true),
+                done => done.map(|_| Response::Done),
             }
         };
         self.wait(async {
@@ -162,16 +174,7 @@ impl Bucket {
         })
     }
 
-    pub(super) fn delete(&self, path: &str) -> StoreResult {
-        self.wait(self.s3.delete(&self.path(path)))
-    }
-
-    pub(super) fn list(
-        &self,
-        folder: &str,
-        after: Option<&str>,
-        limit: usize,
-    ) -> StoreResult<Vec<String>> {
+    fn list(&self, folder: &str, after: Option<&str>, limit: usize) -> StoreResult<Vec<String>> {
         let name = |path: Path| path.filename().unwrap_or_default().to_owned();
         let prefix = self.path(folder);
         if let Some(after) = after {
@@ -196,17 +199,12 @@ impl Bucket {
     }
 
     fn wait<T>(&self, call: impl Future<Output = object_store::Result<T>>) -> StoreResult<T> {
-        let mut cancelled = self.cancelled.subscribe();
-        self.handle.block_on(async {
-            tokio::select! {
-                biased;
-                _ = cancelled.wait_for(|is| *is) => Err(failed("the operation was cancelled")),
-                done = call => done.map_err(|error| self.explained(&error)),
-                () = tokio::time::sleep(self.timeout * TIMEOUTS_PER_CALL) => {
-                    Err(failed("the store's response timed out"))
-                }
-            }
-        })
+        // A timer can be created only inside the runtime.
+        let limited = async { tokio::time::timeout(self.call_timeout, call).await };
+        match self.handle.block_on(limited) {
+            Ok(done) => done.map_err(|error| self.explained(&error)),
+            Err(_) => Err(StoreError::timed_out()),
+        }
     }
 
     fn explained(&self, error: &object_store::Error) -> StoreError {
@@ -235,6 +233,8 @@ impl Bucket {
         if text.contains("403 Forbidden") || text.contains("401 Unauthorized") {
             let why = format!("the credentials are refused; {why}");
             StoreError::new(StoreErrorKind::Denied, why)
+        } else if text.contains("timed out") {
+            StoreError::new(StoreErrorKind::TimedOut, why)
         } else {
             failed(&why)
         }

@@ -1,9 +1,11 @@
-//! The options of a bucket, merged from the caller, the URL and the environment.
+//! The options of a store. Those of a bucket are merged from the caller, the URL and the environment.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
+use std::time::Duration;
 
-use super::{StoreResult, unusable};
+use super::unusable;
+use crate::StoreResult;
 
 /// The known options, each with the environment variables that it falls back on.
 const KNOWN: [(&str, &[&str]); 11] = [
@@ -63,6 +65,16 @@ impl Options {
             ))),
             None => Ok(Options(all)),
         }
+    }
+
+    /// Returns the options of a directory, which ignores all but the timeout.
+    pub(super) fn unchecked(given: &[(String, String)]) -> Options {
+        Options(given.iter().cloned().collect())
+    }
+
+    pub(super) fn timeout(&self) -> StoreResult<Duration> {
+        let timeout_ms = self.parsed("timeout_ms", 60_000_u32)?;
+        Ok(Duration::from_millis(timeout_ms.into()))
     }
 
     pub(super) fn text(&self, name: &str) -> Option<&str> {

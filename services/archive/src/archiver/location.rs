@@ -1,16 +1,11 @@
-//! Verifies that the store at the URL is the archive that this cluster writes to.
-//!
-//! An unmounted mount point, or a directory that is local to each broker, looks like a new archive.
-//! One broker therefore writes a mark file to the store once, and records its name in the cluster
-//! metadata. Brokers neither write to nor trust a store without that mark.
+//! The archive that this cluster writes to, which its [`Marker`] identifies.
 
 use std::time::SystemTime;
 
 use ottla_client::configuration::{self, Resource};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::values::epoch_ms;
-use ottla_storage::archive::mark_path;
-use ottla_store::Store;
+use ottla_store::{Marker, Store};
 use serde::{Deserialize, Serialize};
 
 use super::{PartitionId, Shared, View};
@@ -41,7 +36,7 @@ pub(super) struct ArchiveLocation {
 
 impl ArchiveLocation {
     pub(super) fn open(store: &Store, cluster_id: &str, id: &str) -> Outcome<ArchiveLocation> {
-        find_mark(store, id)?;
+        Marker::archive(id).check(store)?;
         Ok(ArchiveLocation {
             catalog: Catalog::open_for(store.clone(), cluster_id)?,
             id: id.to_owned(),
@@ -49,7 +44,7 @@ impl ArchiveLocation {
     }
 
     pub(super) fn check(&self) -> Outcome {
-        find_mark(&self.catalog.store, &self.id)
+        Ok(Marker::archive(&self.id).check(&self.catalog.store)?)
     }
 
     pub(super) fn backup_marker(&self) -> Outcome<BackupMarker> {
@@ -66,28 +61,6 @@ impl ArchiveLocation {
             serde_json::to_vec(backup_marker).expect("numbers and ids always serialize to JSON");
         Ok(self.catalog.store.put(BACKUP_MARKER, vec![bytes.into()])?)
     }
-}
-
-fn find_mark(store: &Store, id: &str) -> Outcome {
-    if store.get(&mark_path(id), 1)?.is_some() {
-        return Ok(());
-    }
-    let what = format!(
-        "{} is not the archive that this cluster initialized",
-        store.url()
-    );
-    Err(
-        Error::new(Reason::ArchiveMarkerMissing, ErrorKind::Conflict, what)
-            .why(format!(
-                "{} is missing: a mount is gone, the brokers do not share the directory, or \
-                 ottla.archive.url was changed",
-                mark_path(id)
-            ))
-            .hint(
-                "make the archive available again, or start a new one here with `ottla cluster \
-                 config --reset ottla.archive.id`",
-            ),
-    )
 }
 
 /// Initializes the archive while the cluster metadata names no mark file yet.
@@ -125,7 +98,7 @@ impl Initializer {
         let id = self.id.get_or_insert_with(new_id);
         let archive = shared.store.url();
         Catalog::open_for(shared.store.clone(), &view.cluster_id)?;
-        shared.store.put(&mark_path(id), vec![id.clone().into()])?;
+        Marker::archive(id).create(&shared.store)?;
         let changed = [("ottla.archive.id".to_owned(), Some(id.clone()))].into();
         let mut cluster = shared.host.connect()?;
         configuration::change(&Resource::Cluster, &changed, false, &mut cluster)?;

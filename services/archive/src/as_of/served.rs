@@ -11,7 +11,7 @@ use ottla_state::query::{Answer, PartitionQuery, Query};
 use ottla_state::{At, Refusal, StateError};
 use ottla_state_engine::archive::Archive;
 use ottla_state_engine::partition::Limits;
-use ottla_store::Store;
+use ottla_store::{Store, Threads};
 
 use super::cache::ObjectCache;
 use super::cut::CutFinder;
@@ -28,7 +28,7 @@ impl ServedArchive {
     /// Does not access the store. That happens on the first query.
     pub fn new(store: Store, cache_bytes: usize) -> ServedArchive {
         ServedArchive {
-            store,
+            store: store.session("state", Threads::default()),
             cache_bytes,
             cache: OnceLock::new(),
         }

@@ -21,15 +21,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use ottla_controller::Command;
 use ottla_controller::command::{ConfigAlteration, ConfigChange, ConfigOp};
 use ottla_controller::record::ConfigResource;
 use ottla_controller::tier::TierState;
 use ottla_protocol::types::BrokerId;
 use ottla_replica::partition::Partition;
-use ottla_storage::archive::mark_path;
 use ottla_storage::disk::MemoryDisk;
+use ottla_store::fake::Fake;
+use ottla_tier::store::TierStore;
 use rand::Rng;
 
 use super::machine::Machine;
@@ -39,9 +39,9 @@ use crate::model::Violation;
 use crate::node::journal_bytes;
 use log::{Log, Rules};
 use query::{Answer, Asked, Fetch, Pending, Query};
-use store::Store;
 use writer::Writer;
 
+const ARCHIVE_URL: &str = "/simulated-archive";
 const ARCHIVE_ID: &str = "1-1";
 const OBJECT_BYTES: u64 = 2_048;
 const MEMORY_BYTES: u64 = 128 << 10;
@@ -52,7 +52,7 @@ const READ_MAX: Duration = Duration::from_secs(20);
 
 struct Run {
     world: World,
-    store: Arc<Store>,
+    store: Fake,
     /// Whether the brokers' configuration includes the topics in backups.
     is_archived: bool,
     logs: Vec<Log>,
@@ -98,9 +98,7 @@ impl Run {
         });
         // Without a lease, a deposed leader serves records that its successor has deleted.
         world.has_leases = true;
-        let store = Store::new(&world.clock, world.rng.random(), defect);
-        let mark = (mark_path(ARCHIVE_ID), Bytes::from_static(b"mark"));
-        store.lock().objects.extend([mark]);
+        let store = store::new(&world.clock, world.rng.random(), defect);
         let is_archived = seed % 2 == 1;
         let memory_bytes = match defect {
             Some(Defect::TheBudgetIsIgnored) => 100 * MEMORY_BYTES,
@@ -109,7 +107,7 @@ impl Run {
         let numbers = [OBJECT_BYTES, memory_bytes, store::TIMEOUT_MS].map(|it| it.to_string());
         let settings = [
             ("remote.log.storage.system.enable", "true"),
-            ("ottla.archive.url", "/simulated-archive"),
+            ("ottla.archive.url", ARCHIVE_URL),
             ("ottla.archive.id", ARCHIVE_ID),
             (
                 "ottla.archive.topics",
@@ -135,7 +133,10 @@ impl Run {
                 &settings,
             );
             *machine = Machine::new(machine.id, config, &world.clock, world.rng.random());
-            machine.services.tier_store = Some(Arc::clone(&store) as _);
+            machine.services.tier_store = Some(TierStore {
+                store: store.store(&machine.id.to_string()),
+                has_backup: store::has_backup,
+            });
             machine.second_disk = (seed % 5 == 3).then(|| MemoryDisk::with_seed(seed));
         }
         Run {

@@ -7,9 +7,9 @@ use ottla_protocol::types::TopicPartition;
 use ottla_replica::partition::Partition;
 use ottla_storage::archive::{Name, folder, index_folder};
 use ottla_storage::layout;
+use ottla_store::fake::{Objects, within};
 
 use super::log::Log;
-use super::store::{Objects, within};
 use super::{OBJECT_BYTES, Run, replica};
 
 /// Returns the names of a log's records objects, by their last offsets.

@@ -14,12 +14,13 @@ use ottla_replica::clock::Clock as _;
 use ottla_replica::partition::TierView;
 use ottla_storage::archive::{Name, batches, folder};
 use ottla_storage::disk::memory::Crash;
+use ottla_store::fake::Fault;
 use ottla_tier::Tier;
 
 use super::log::{Outcome, Rules};
 use super::objects::{records_objects, segments};
 use super::query::{Answer, EARLIEST, FETCH_VERSION, Fetch, Query};
-use super::store::{Fault, TIMEOUT_MS};
+use super::store::TIMEOUT_MS;
 use super::writer::{Transactions, Writer};
 use super::{MEMORY_BYTES, Run, WAIT_MAX, replica};
 use crate::cluster::requests::{Progress, Sent};
@@ -74,7 +75,7 @@ impl Run {
     }
 
     fn set_outage(&self, outage: Option<(&'static str, Fault)>) {
-        self.store.lock().outage = outage;
+        self.store.lock().faults.outage = outage;
     }
 
     fn leader_at(&self) -> usize {
@@ -170,7 +171,7 @@ fn segments_stay_while_the_store_is_down_and_go_without_a_restart() {
 #[test]
 fn a_download_outlives_its_fetch_and_serves_a_later_one() {
     let mut run = with_cold_topic(2_000);
-    run.store.lock().delay_ms = 1_200..=1_200;
+    run.store.lock().faults.delay_ms = 1_200..=1_200;
     run.take_downloads();
     let mut empty = 0;
     loop {
@@ -198,7 +199,7 @@ fn many_cold_readers_stay_within_the_memory_budget_and_their_size_limits() {
     run.write(0, 6_000);
     run.settle().unwrap();
     assert!(run.logs[0].bytes_from(0) > MEMORY_BYTES * 3 / 2);
-    run.store.lock().delay_ms = 50..=100;
+    run.store.lock().faults.delay_ms = 50..=100;
     let leader = run.logs[0].leader;
     let end = run.logs[0].bounds.end;
     let mut peak_bytes = 0;

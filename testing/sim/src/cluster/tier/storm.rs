@@ -7,12 +7,13 @@ use ottla_controller::command::TopicRef;
 use ottla_protocol::types::BrokerId;
 use ottla_replica::clock::Clock as _;
 use ottla_storage::disk::memory::Crash;
+use ottla_store::fake::Fault;
 use rand::Rng;
 use rand::seq::IndexedRandom as _;
 
 use super::log::Rules;
 use super::query::{EARLIEST, EARLIEST_PENDING_UPLOAD, Fetch, Query};
-use super::store::Fault;
+use super::store::no_faults;
 use super::writer::{Transactions, Writer};
 use super::{Defect, Run};
 use crate::cluster::operator::OperatorPlan;
@@ -53,12 +54,7 @@ impl Run {
             self.step()?;
         }
         self.world.heal_faults();
-        {
-            let mut store = self.store.lock();
-            store.delay_ms = 1..=10;
-            store.fault_every = 0;
-            store.outage = None;
-        }
+        self.store.lock().faults = no_faults();
         self.retire_writers()?;
         self.run_until("full ISRs", |run| run.world.is_in_sync())?;
         self.read_all()?;
@@ -109,7 +105,8 @@ impl Run {
     }
 
     fn disturb_store(&mut self) {
-        let (rng, mut store) = (&mut self.world.rng, self.store.lock());
+        let rng = &mut self.world.rng;
+        let store = &mut self.store.lock().faults;
         if !rng.random_ratio(1, if store.outage.is_some() { 200 } else { 400 }) {
             return;
         }
