@@ -266,7 +266,6 @@ impl Broker {
             groups: Arc::clone(&groups),
         };
         let share_state = ShareStateService {
-            hold: Arc::clone(&replicas.hold),
             unfinished: Arc::default(),
         };
         let coordinators = Coordinators {

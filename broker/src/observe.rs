@@ -5,6 +5,7 @@ pub(crate) mod changes;
 pub mod clients;
 pub mod copies;
 pub mod groups;
+pub(crate) mod holds;
 pub mod leaders;
 pub mod log_rate_limiter;
 pub mod logging;
@@ -77,12 +78,9 @@ pub fn observe(broker: &Broker) -> Observation {
         image_failures,
         cleaner: broker.replicas.cleaner.sample(),
         scrub: broker.replicas.scrubber.sample(),
-        archive: broker
-            .replicas
-            .hold
-            .sample(&broker.replicas.partitions, &broker.metadata.image()),
+        archive: holds::archive_sample(broker),
         tier: tier::sample(broker),
-        table_lag_records: tables::lag_records(broker),
+        table_lag_records: holds::table_lag_records(broker),
         problems: problems::problems(broker),
     }
 }

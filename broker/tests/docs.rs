@@ -1,6 +1,8 @@
 //! Checks that the reference pages match the tables they are generated from. `UPDATE=1 cargo test
 //! -p ottla-broker --test it docs::` rewrites them.
 
+mod deletion;
+
 use std::fs;
 use std::path::Path;
 
@@ -42,6 +44,11 @@ fn the_page_of_the_metrics_equals_its_table() {
 #[test]
 fn the_page_of_the_protocol_equals_its_table() {
     check("apis.md", &api::document::page());
+}
+
+#[test]
+fn the_page_of_deletions_equals_what_the_broker_decides() {
+    check("deletion.md", &deletion::page());
 }
 
 #[test]

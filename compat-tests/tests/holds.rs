@@ -1,10 +1,13 @@
-//! The holds for tables and for the archive: after an unclean election has reused offsets, and on
-//! a linked topic.
+//! The holds for tables and for the archive: after an unclean election has reused offsets, on a
+//! linked or tiered topic, and on brokers that lack the URL of the store.
+
+use std::path::Path;
 
 use anyhow::{Result, ensure};
 use ottla_compat_tests::cluster::Cluster;
 use ottla_compat_tests::rust_client as client;
-use ottla_compat_tests::upgrade::ottla_ok;
+use ottla_compat_tests::tier::{releases, with_tier};
+use ottla_compat_tests::upgrade::{ottla, ottla_ok};
 use ottla_testkit::broker::{Broker, Settings};
 use ottla_testkit::wait::eventually;
 
@@ -153,4 +156,152 @@ fn a_disk_that_is_low_on_space_reports_what_a_link_deletes_and_spares_tiered_top
     let metrics = destination.http_get("/metrics")?.1;
     ensure!(metrics.contains("\nottla_archive_overruns_total 1\n"));
     Ok(())
+}
+
+/// Gives the keys of the store to a broker, and keeps the topic `plain` out of the archive.
+fn with_store(settings: Settings, copy: &str, folder: &Path) -> Settings {
+    settings
+        .with(&format!("ottla.{copy}.url"), folder.join(copy).display())
+        .with("ottla.archive.topics.exclude", "plain")
+}
+
+fn checking_often(settings: Settings) -> Settings {
+    settings
+        .with("ottla.archive.interval.ms", 300)
+        .with("log.retention.check.interval.ms", 100)
+}
+
+/// Creates `t`, which has the hold, and `plain`. Their records expire at once.
+fn create_expiring(bootstrap: &str, table: &str) -> Result<()> {
+    let keys = "-p 1 -r 1 -c retention.bytes=0 -c ottla.table.commit.interval.ms=100";
+    for (topic, table) in [("t", table), ("plain", "none")] {
+        let create = format!("topic create {topic} {keys} -c ottla.table={table}");
+        eventually(|| ottla_ok(bootstrap, &create))?;
+    }
+    Ok(())
+}
+
+/// Writes three records to `t`, and checks that they outlast a whole round of retention.
+fn expect_hold(bootstrap: &str) -> Result<()> {
+    client::change(bootstrap, "t", 0, "a=0 b=1 c=2")?;
+    for end in 1..=2 {
+        client::change(bootstrap, "plain", 0, "a=0")?;
+        wait_for_offsets(bootstrap, "plain", (end, end))?;
+    }
+    let marks = client::watermarks(bootstrap, "t", 0)?;
+    ensure!(marks == (0, 3), "{marks:?}");
+    Ok(())
+}
+
+fn wait_until_archive_is_initialized(bootstrap: &str) -> Result<()> {
+    eventually(|| {
+        ensure!(ottla_ok(bootstrap, "cluster config")?.contains("ottla.archive.id"));
+        Ok(())
+    })
+}
+
+fn holds_on_a_leader_without_the_url(copy: &str, table: &str) -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::planned_on(folder.path(), 3, |it| Ok(checking_often(it)))?;
+    for number in [2, 3] {
+        let settings = cluster.settings_mut(number);
+        *settings = with_store(settings.clone(), copy, folder.path());
+    }
+    (1..=3).try_for_each(|number| cluster.begin(number))?;
+    cluster.wait_until_ready()?;
+    let bootstrap = &cluster.broker(2)?.bootstrap().to_owned();
+    let run = |arguments: &str| eventually(|| ottla_ok(bootstrap, arguments));
+    if copy == "archive" {
+        wait_until_archive_is_initialized(bootstrap)?;
+    }
+    create_expiring(bootstrap, table)?;
+    run("topic move plain -p 0 --to 1 --wait")?;
+    run("topic move t -p 0 --to 1 --wait")?;
+    run("topic move t -p 0 --to 1,2,3 --wait")?;
+    expect_hold(bootstrap)?;
+    let health = ottla(bootstrap, "cluster health -o json")?.all();
+    ensure!(!health.contains("holds_unserved"), "{health}");
+
+    let settings = cluster.take(1)?.stop()?;
+    *cluster.settings_mut(1) = with_store(settings, copy, folder.path());
+    cluster.begin(1)?;
+    cluster.wait_until_ready()?;
+    wait_for_offsets(bootstrap, "t", (3, 3))?;
+    if copy == "table" {
+        let described = run("table describe t -o ndjson")?;
+        ensure!(described.contains("\"rows\":3"), "{described}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_leader_without_the_url_keeps_records_for_the_table() -> Result<()> {
+    holds_on_a_leader_without_the_url("table", "log")
+}
+
+#[test]
+fn a_leader_without_the_url_keeps_records_for_the_archive() -> Result<()> {
+    holds_on_a_leader_without_the_url("archive", "none")
+}
+
+fn ends_the_hold_of_a_removed_url(copy: &str, table: &str, command: &str) -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let settings = checking_often(Settings::new(folder.path())?);
+    let broker = Broker::start(with_store(settings.clone(), copy, folder.path()))?;
+    if copy == "archive" {
+        wait_until_archive_is_initialized(broker.bootstrap())?;
+    }
+    create_expiring(broker.bootstrap(), table)?;
+    broker.stop()?;
+    let broker = Broker::start(settings.with("ottla.archive.topics.exclude", "plain"))?;
+    let bootstrap = broker.bootstrap();
+    eventually(|| {
+        let health = ottla(bootstrap, "cluster health -o json")?;
+        ensure!(!health.status.success() && health.all().contains(command));
+        Ok(())
+    })?;
+    expect_hold(bootstrap)?;
+    ottla_ok(bootstrap, "cluster health --ignore-copies")?;
+
+    ottla_ok(bootstrap, &command.replace("NAME", "t"))?;
+    wait_for_offsets(bootstrap, "t", (3, 3))?;
+    eventually(|| ottla_ok(bootstrap, "cluster health")).map(drop)
+}
+
+#[test]
+fn health_names_the_command_that_ends_the_hold_of_a_table() -> Result<()> {
+    ends_the_hold_of_a_removed_url("table", "log", "topic config NAME --set ottla.table=none")
+}
+
+#[test]
+fn health_names_the_command_that_ends_the_hold_of_the_archive() -> Result<()> {
+    ends_the_hold_of_a_removed_url("archive", "none", "cluster config --reset ottla.archive.id")
+}
+
+#[test]
+fn the_retention_of_a_tier_waits_for_a_backup() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let broker = Broker::start_ours(|it| with_tier(checking_often(it), folder.path().display()))?;
+    let bootstrap = broker.bootstrap();
+    let run = |arguments: &str| ottla_ok(bootstrap, arguments);
+    run("topic create t -p 1 -c remote.storage.enable=true -c local.retention.ms=1")?;
+    client::change(bootstrap, "t", 0, "a=0")?;
+    releases(broker.settings(), "t-0", 1)?;
+    wait_until_copied(&broker, "archive")?;
+    run("cluster config --set ottla.archive.interval.ms=1h")?;
+    // A backup that had already begun may get this record, but not the next.
+    for end in [2, 3] {
+        client::change(bootstrap, "t", 0, "a=1")?;
+        releases(broker.settings(), "t-0", end)?;
+    }
+
+    run("topic config t --set retention.ms=1")?;
+    let marks = eventually(|| {
+        let marks = client::watermarks(bootstrap, "t", 0)?;
+        ensure!(marks.0 > 0);
+        Ok(marks)
+    })?;
+    ensure!(marks.0 < 3, "{marks:?}");
+    run("cluster config --set ottla.archive.interval.ms=300")?;
+    wait_for_offsets(bootstrap, "t", (3, 3))
 }

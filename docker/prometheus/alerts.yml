@@ -192,6 +192,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} lacks a store that other brokers have"
           runbook: "`ottla cluster health` names the keys. Set them as on the other brokers, and restart the broker."
+      - alert: OttlaHoldsUnserved
+        expr: max by (job) (ottla_health_problems{problem="holds_unserved"}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Retention and compaction wait for a copy that no broker writes"
+          runbook: "Give the brokers the URL of the archive or the tables, or end the wait with the command that `ottla cluster health` names."
       - alert: OttlaTableFailing
         expr: sum without (problem) (ottla_health_problems{problem=~"tables_failing|tables_overdue"}) > 0
         for: 5m

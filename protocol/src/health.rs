@@ -224,7 +224,14 @@ kinds! {
     TABLES_WITHOUT_URL "tables_without_url" Remark
         "1 topic has ottla.table, but this broker writes no tables"
         | "{count} topics have ottla.table, but this broker writes no tables"
-        "set ottla.table.url on every broker, and restart them";
+        "set ottla.table.url on every broker, and restart them; until then this broker's retention \
+         and compaction wait for these tables";
+    HOLDS_UNSERVED "holds_unserved" Degraded
+        "Retention and compaction wait for a copy that no running broker is known to write"
+        | "Retention and compaction wait for {count} copies that no running broker is known to \
+           write"
+        "run the brokers with ottla.archive.url or ottla.table.url, or give the copy up and end \
+         the wait";
     TIER_FAILING "tier_failing" Degraded
         "The tier of 1 partition cannot be maintained"
         | "The tiers of {count} partitions cannot be maintained"

@@ -34,6 +34,7 @@ use uuid::Uuid;
 
 use crate::clock::Clock;
 use crate::deleted_topics::DeletedTopics;
+use crate::deletion::Reason;
 use crate::flusher::FlushQueue;
 use crate::following::Following;
 use crate::isr_changes::IsrChanges;
@@ -329,7 +330,7 @@ fn remove_replica(
     let dir = Arc::clone(&place);
     let applier = Arc::clone(applier);
     let partition = Arc::clone(partition);
-    place.run_on_disk_queue(move || remove_logs(&applier, &dir, &[partition]));
+    place.run_on_disk_queue(move || remove_logs(&applier, &dir, &[partition], Reason::Replication));
 }
 
 /// Makes the replica leader or follower. If its disk is stalled, the change is queued; the
@@ -468,16 +469,23 @@ fn delete_topic(applier: &Arc<MetadataApplier>, listener: &dyn PartitionListener
         if !here.is_empty() {
             let applier = Arc::clone(applier);
             let place = Arc::clone(dir);
-            dir.run_on_disk_queue(move || remove_logs(&applier, &place, &here));
+            dir.run_on_disk_queue(move || {
+                remove_logs(&applier, &place, &here, Reason::DeleteTopic)
+            });
         }
     }
 }
 
 /// Closes and removes the logs. `dir` is the directory in which they were last seen.
-fn remove_logs(applier: &MetadataApplier, dir: &Arc<LogDir>, partitions: &[Arc<Partition>]) {
+fn remove_logs(
+    applier: &MetadataApplier,
+    dir: &Arc<LogDir>,
+    partitions: &[Arc<Partition>],
+    reason: Reason,
+) {
     let mut names = Vec::new();
     for partition in partitions {
-        partition.forget();
+        partition.forget(reason);
         if partition.is_in(dir) {
             names.push(partition.name());
         } else {

@@ -15,9 +15,7 @@ use std::time::{Duration, Instant};
 use ottla_metrics::CleanerSample;
 use ottla_protocol::types::Offset;
 use ottla_storage::log::OldFiles;
-use ottla_storage::log::compact::{
-    Cleanable, CompactionError, CompactionLimits, CompactionStats, compact,
-};
+use ottla_storage::log::compact::{CompactionError, CompactionLimits, CompactionStats};
 use parking_lot::Mutex;
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -25,11 +23,10 @@ use rand::rngs::StdRng;
 use crate::clock::Clock;
 use crate::flusher::{FlushQueue, Job};
 use crate::following::Key;
-use crate::hold::Hold;
 use crate::live_config::LiveConfig;
 use crate::log_dirs::LogDirs;
 use crate::partition::map::PartitionMap;
-use crate::partition::{Partition, PartitionError};
+use crate::partition::{Partition, PartitionError, PermittedRound};
 use crate::retention::Retention;
 use crate::scope::ScopedLogs;
 use crate::task::{Executor, Notifier, Task};
@@ -214,7 +211,6 @@ pub struct CleanerTask {
     pub(crate) logs: ScopedLogs,
     pub(crate) cleaner: Arc<Cleaner>,
     pub(crate) flush: Arc<FlushQueue>,
-    pub(crate) hold: Arc<Hold>,
     pub(crate) retention: Arc<Retention>,
     pub(crate) tombstones: Arc<TombstoneGuards>,
     pub(crate) live_config: Arc<LiveConfig>,
@@ -293,10 +289,10 @@ impl CleanerTask {
                 "could not roll the active segment of a log before compacting it"
             );
         }
-        let cleanable = self.cleanable_range(partition, self.clock.wall_ms());
-        let reaches_end = cleanable
+        let reaches_end = self
+            .next_round(partition, self.clock.wall_ms())
             .zip(request.end)
-            .is_some_and(|(cleanable, end)| cleanable.first_uncleanable >= end);
+            .is_some_and(|(round, end)| round.cleanable.first_uncleanable >= end);
         if is_new || reaches_end {
             self.compact_fully(partition, executor);
         }
@@ -325,7 +321,7 @@ impl CleanerTask {
         let mut due = Vec::new();
         let mut dirtiest = 0.0f64;
         for partition in compacted(&self.logs) {
-            let Some(cleanable) = self.cleanable_range(&partition, now_ms) else {
+            let Some(cleanable) = self.next_round(&partition, now_ms).map(|it| it.cleanable) else {
                 continue;
             };
             let ratio = cleanable.dirty_ratio();
@@ -347,9 +343,8 @@ impl CleanerTask {
         due
     }
 
-    /// Returns the log's cleanable range, or `None` if the log is not compacted or cannot be
-    /// cleaned now.
-    fn cleanable_range(&self, partition: &Arc<Partition>, now_ms: i64) -> Option<Cleanable> {
+    /// Returns `None` if the log is not compacted or cannot be cleaned now.
+    fn next_round<'a>(&self, partition: &'a Partition, now_ms: i64) -> Option<PermittedRound<'a>> {
         // Records that are compacted away while the log is being moved could reappear in the copy.
         if self
             .cleaner
@@ -360,8 +355,8 @@ impl CleanerTask {
         {
             return None;
         }
-        match partition.cleanable(self.hold.on(partition), now_ms) {
-            Ok(cleanable) => cleanable,
+        match partition.next_round(now_ms) {
+            Ok(round) => round,
             Err(PartitionError::NotHosted | PartitionError::Offline) => None,
             Err(error) => {
                 tracing::warn!(
@@ -387,13 +382,13 @@ impl CleanerTask {
     fn compact_rounds(&self, partition: &Arc<Partition>, executor: &dyn Executor) {
         loop {
             let now_ms = self.clock.wall_ms();
-            let Some(cleanable) = self.cleanable_range(partition, now_ms) else {
+            let Some(round) = self.next_round(partition, now_ms) else {
                 return;
             };
-            if cleanable.dirty_bytes == 0 {
+            if round.cleanable.dirty_bytes == 0 {
                 return;
             }
-            match self.round(partition, &cleanable, executor) {
+            match self.round(partition, &round, executor) {
                 Ok(stats) if stats.map_full => {}
                 Ok(_) => return,
                 Err(error) => return self.cleaner.failed(partition, &error),
@@ -404,7 +399,7 @@ impl CleanerTask {
     fn round(
         &self,
         partition: &Arc<Partition>,
-        cleanable: &Cleanable,
+        round: &PermittedRound<'_>,
         executor: &dyn Executor,
     ) -> Result<CompactionStats, CompactionError> {
         let config = self.live_config.get();
@@ -438,13 +433,9 @@ impl CleanerTask {
         };
         self.tombstones
             .guard_of(&self.logs.all_partitions, partition);
-        let stats = compact(&**partition, cleanable, limits, &mut pace, &mut old_files)?;
+        let stats = round.run(limits, &mut pace, &mut old_files)?;
         if stats.is_guarded {
             self.tombstones.request_check(partition, Waiter::Compaction);
-        }
-        if stats.records_kept < stats.records_read {
-            let end = cleanable.first_uncleanable;
-            self.hold.note_removal(partition, end);
         }
         // The checkpoint writes the new indexes.
         self.flush.push(Job::Checkpoint(Arc::clone(partition)));

@@ -21,6 +21,7 @@ pub mod cleaner;
 pub mod clock;
 pub mod cold_reads;
 pub mod deleted_topics;
+pub mod deletion;
 pub mod dirty;
 pub mod disk_health;
 mod failures;

@@ -118,6 +118,7 @@ impl ReplicaManager {
         let rng = Arc::new(Mutex::new(rng));
         let live_config = Arc::new(LiveConfig::new(live));
         let metadata = Arc::new(MetadataCache::new(seams.image));
+        let hold = Arc::new(Hold::new(&live_config, &metadata, &seams.clock));
         let partitions = seams.partitions;
         let opening = Arc::default();
         let fatal = Arc::default();
@@ -140,7 +141,6 @@ impl ReplicaManager {
             log_starts: Arc::new(LogStarts::new(&partitions, &opening, &flush)),
             cleaner: Arc::new(Cleaner::new(&partitions, &live_config, &log_dirs)),
             strays: Arc::new(Strays::new(&config, &metadata, &flush, &rng)),
-            hold: Arc::new(Hold::new(&live_config, &seams.clock)),
             cold_reads: Arc::new(ColdReads::new(flush.lines(), io_threads)),
             deleted_topics: Arc::default(),
             following: Arc::default(),
@@ -148,6 +148,7 @@ impl ReplicaManager {
             partition_context: PartitionContext::new(
                 &seams.lease,
                 &seams.clock,
+                &hold,
                 config.replication.is_rack_aware,
             ),
             retention: Arc::default(),
@@ -164,6 +165,7 @@ impl ReplicaManager {
             node_id,
             config,
             live_config,
+            hold,
             metadata,
             partitions,
             opening,

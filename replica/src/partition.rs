@@ -17,11 +17,13 @@ mod damage;
 mod deleting;
 mod divergence;
 mod following;
+mod guarded_log;
 mod history;
 pub mod insync;
 pub mod map;
 mod mirroring;
 mod moving;
+mod permits;
 mod reading;
 mod refused;
 mod replica_selection;
@@ -49,7 +51,9 @@ use ottla_storage::log::{
 };
 
 use crate::clock::Clock;
+use crate::deletion::{ALL_OFFSETS, Reason};
 use crate::dirty::DirtyShare;
+use crate::hold::Hold;
 use crate::key_order::KeyOrder;
 use crate::lease::Lease;
 use crate::log_dirs::{DirAssignment, LogDir, NoSpace};
@@ -59,8 +63,10 @@ use moving::Moving;
 use refused::Refused;
 use state::{FlushDue, FlushPolicy, PartitionState};
 
+pub use compacting::PermittedRound;
 pub use divergence::{Divergence, Truncation};
 pub use following::{FollowFrom, LeaderOffsets, Replicated};
+pub use guarded_log::GuardedLog;
 pub use insync::{Assignment, LagLimits};
 pub use moving::{Copied, FutureSample};
 pub use reading::{
@@ -170,6 +176,7 @@ pub struct PartitionContext {
     /// The lease that must be valid for a leader to acknowledge writes on its own.
     lease: Arc<Lease>,
     clock: Arc<dyn Clock>,
+    hold: Arc<Hold>,
     key_order: KeyOrder,
     /// Whether followers serve consumers, and so need every new high watermark at once.
     is_rack_aware: bool,
@@ -179,11 +186,13 @@ impl PartitionContext {
     pub(crate) fn new(
         lease: &Arc<Lease>,
         clock: &Arc<dyn Clock>,
+        hold: &Arc<Hold>,
         is_rack_aware: bool,
     ) -> Arc<PartitionContext> {
         Arc::new(PartitionContext {
             lease: Arc::clone(lease),
             clock: Arc::clone(clock),
+            hold: Arc::clone(hold),
             key_order: KeyOrder::default(),
             is_rack_aware,
         })
@@ -248,7 +257,7 @@ pub struct Partition {
 }
 
 enum LogSlot {
-    Open(Box<Log>),
+    Open(Box<GuardedLog>),
     Offline,
     /// Deleted, or closed at shutdown. In the latter case it holds the offsets for the checkpoint
     /// files.
@@ -267,8 +276,6 @@ struct Inner {
     slowed: VecDeque<(Offset, Arc<ProduceWait>)>,
     dirty: DirtyShare,
     config: Arc<TopicConfig>,
-    /// The requested log start offset, which takes effect once it is checkpointed.
-    log_start_wanted: Offset,
     /// Whether the log was read or written since the last idle check.
     used: bool,
     /// Set while the partition is being moved to another directory.
@@ -354,7 +361,7 @@ impl Partition {
         let (validator, slot) = match new.log {
             Some(log) => (
                 log.config().record_validator(),
-                LogSlot::Open(Box::new(log)),
+                LogSlot::Open(GuardedLog::new(log)),
             ),
             // Nothing is appended to an offline log, so the default validator is never used.
             None => (LogConfig::default().record_validator(), LogSlot::Offline),
@@ -369,7 +376,6 @@ impl Partition {
             slowed: VecDeque::new(),
             dirty,
             config: Arc::clone(&new.config),
-            log_start_wanted: Offset::ZERO,
             used: false,
             moving: None,
             is_paused: false,
@@ -872,10 +878,13 @@ impl Partition {
         effects.carry_out();
     }
 
-    /// Closes the partition of a deleted topic and wakes all waiting requests. The caller deletes
-    /// the files.
-    pub fn forget(&self) {
+    /// Closes a replica that the metadata no longer has, and wakes all waiting requests. The caller
+    /// deletes the files.
+    pub fn forget(&self, reason: Reason) {
         self.with(|inner, effects| {
+            let permit = self.decide(inner, reason, ALL_OFFSETS.end);
+            assert_eq!(permit.end(), ALL_OFFSETS.end, "{reason:?} purges no log");
+            self.context.hold.note_overrides(self, &permit);
             self.leave(inner, LogSlot::Closed(None), effects);
         });
     }
@@ -911,7 +920,7 @@ impl Inner {
         match &self.slot {
             LogSlot::Open(log) => {
                 let mut marks = checkpoint_marks(log, &self.state);
-                marks.log_start_offset = marks.log_start_offset.max(self.log_start_wanted);
+                marks.log_start_offset = marks.log_start_offset.max(log.requested_start);
                 Some(marks)
             }
             LogSlot::Closed(marks) => *marks,
@@ -934,7 +943,7 @@ impl Inner {
         }
     }
 
-    fn log_mut(&mut self) -> Result<&mut Log, PartitionError> {
+    fn log_mut(&mut self) -> Result<&mut GuardedLog, PartitionError> {
         match &mut self.slot {
             LogSlot::Open(log) => Ok(log),
             LogSlot::Offline => Err(PartitionError::Offline),

@@ -6,7 +6,8 @@
 //! crash at any point, a log starts at its old or its new offset. If a segment may be younger than
 //! its batch headers claim, its records are scanned first, a few megabytes per call.
 //!
-//! `ottla_storage` decides what a log must keep, and `crate::log_starts` writes the checkpoint.
+//! `ottla_storage` finds the expired segments, `crate::deletion` decides which of them may go, and
+//! `crate::log_starts` writes the checkpoint.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -16,9 +17,9 @@ use ottla_storage::log::{AgeCheck, Expired, OldFiles};
 use parking_lot::Mutex;
 
 use crate::clock::Clock;
+use crate::deletion::skips_file_delay;
 use crate::flusher::{FlushQueue, Job};
-use crate::hold::Hold;
-use crate::log_dirs::{DiskSpace, LogDir};
+use crate::log_dirs::LogDir;
 use crate::log_starts::LogStarts;
 use crate::partition::{Partition, PartitionError};
 use crate::scope::ScopedLogs;
@@ -110,7 +111,6 @@ type Found = (Arc<Partition>, Expired);
 pub(crate) struct RetentionParts {
     pub(crate) logs: ScopedLogs,
     pub(crate) retention: Arc<Retention>,
-    pub(crate) hold: Arc<Hold>,
     pub(crate) tombstones: Arc<TombstoneGuards>,
     pub(crate) log_starts: Arc<LogStarts>,
     pub(crate) flush: Arc<FlushQueue>,
@@ -171,10 +171,8 @@ impl RetentionRunner {
                 self.next_retry = Some(now + RETRY_EVERY);
             }
         }
-        let short = |dir: &Arc<LogDir>| dir.space.state() != DiskSpace::Ok;
-        let (due, next_due) = if self.parts.logs.online().iter().any(short) {
-            // Disk space is low, so skip the delay. Readers keep access to the files they have
-            // open.
+        let skips_delay = |dir: &Arc<LogDir>| skips_file_delay(dir.space.state());
+        let (due, next_due) = if self.parts.logs.online().iter().any(skips_delay) {
             (self.parts.retention.all(), None)
         } else {
             self.parts.retention.due(now)
@@ -193,13 +191,12 @@ impl RetentionRunner {
         let now_ms = self.parts.clock.wall_ms();
         let mut found = Vec::new();
         for partition in logs {
-            let held_from = self.parts.hold.on(&partition);
             let guard = self
                 .parts
                 .tombstones
                 .guard_of(&self.parts.logs.all_partitions, &partition);
             let cleared_to = guard.map(|guard| guard.cleared_to);
-            let check = match partition.expire(held_from, cleared_to, now_ms) {
+            let check = match partition.expire(cleared_to, now_ms) {
                 Ok(check) => check,
                 Err(PartitionError::NotHosted | PartitionError::Offline) => continue,
                 Err(error) => {
@@ -259,18 +256,10 @@ impl RetentionRunner {
                 self.unsaved.push((partition, expired));
                 continue;
             }
-            let start = expired.log_start_offset;
-            // If the log already starts there or later, DeleteRecords or the leader has removed the
-            // records, not retention.
-            if partition
-                .marks()
-                .is_ok_and(|it| it.log_start_offset < start)
-            {
-                self.parts.hold.note_removal(&partition, start);
+            if partition.log_start_saved(expired.log_start_offset) {
+                self.parts.metrics.expired(&expired.segments);
             }
-            partition.log_start_saved(start);
             partition.write_history();
-            self.parts.metrics.expired(&expired.segments);
             moved.push(partition);
         }
         moved

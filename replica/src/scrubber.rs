@@ -17,7 +17,6 @@ use std::time::{Duration, Instant};
 
 use ottla_metrics::ScrubSample;
 use ottla_protocol::types::{Offset, TopicId};
-use ottla_storage::log::compact::LogAccess;
 use ottla_storage::log::{DamagedRange, ScrubWork, Scrubbed};
 use parking_lot::Mutex;
 use rand::Rng;

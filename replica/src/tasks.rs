@@ -89,7 +89,7 @@ impl ReplicaManager {
             Scope::One(dir) => self.log_dirs.number_of(dir),
         };
         with_parts!(self => CleanerTask {
-            cleaner, flush, hold, retention, tombstones, live_config, clock, rng;
+            cleaner, flush, retention, tombstones, live_config, clock, rng;
             number: number.unwrap_or(0), logs: self.logs(scope)
         })
     }
@@ -109,7 +109,7 @@ impl ReplicaManager {
 
     pub(crate) fn retention_runner(&self, scope: Scope, now: Instant) -> RetentionRunner {
         let parts = with_parts!(self => RetentionParts {
-            retention, hold, tombstones, log_starts, flush, metrics, clock;
+            retention, tombstones, log_starts, flush, metrics, clock;
             logs: self.logs(scope)
         });
         RetentionRunner::new(parts, &self.config, now)

@@ -20,7 +20,6 @@ use ottla_protocol::record::{RecordLimits, Records};
 use ottla_protocol::types::BrokerId;
 use ottla_storage::disk::{MemoryDisk, RecordData};
 use ottla_storage::layout::DirectoryId;
-use ottla_storage::log::compact::LogAccess;
 use parking_lot::Mutex;
 use rand::SeedableRng;
 use rand::rngs::StdRng;

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ottla_coordinator::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use ottla_protocol::types::{Offset, TopicId};
-use ottla_storage::log::compact::{LogAccess as _, TombstoneGuard};
+use ottla_storage::log::compact::TombstoneGuard;
 use parking_lot::Mutex;
 
 use crate::partition::Partition;

@@ -6,10 +6,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_controller::image::TopicImage;
+use ottla_controller::record::Deletion;
 use ottla_controller::{Command, MetadataImage};
 use ottla_protocol::schema_id::SCHEMAS_TOPIC;
-use ottla_protocol::types::{BrokerId, TopicId};
+use ottla_protocol::types::{BrokerId, Offset, TopicId};
 use ottla_replica::clock::Clock;
+use ottla_replica::deletion::{ALL_OFFSETS, Guard, Guards, Permit, Reason, decide};
 use ottla_replica::metadata::MetadataCache;
 use ottla_replica::partition::map::PartitionMap;
 use ottla_replica::task::{Executor, Notifier, Task};
@@ -54,7 +56,21 @@ impl Purger {
         }
     }
 
-    fn purge(&self, topic_id: TopicId, only_due: bool) {
+    /// Returns `None` if the topic must stay.
+    fn permit(&self, deletion: &Deletion, is_low: bool) -> Option<Permit> {
+        let guards = Guards {
+            undelete: (self.clock.wall_ms() < deletion.purge_ms).then_some(Offset::ZERO),
+            is_low,
+            is_registry: &*deletion.name == SCHEMAS_TOPIC,
+            ..Guards::default()
+        };
+        Some(decide(Reason::Purge, ALL_OFFSETS, guards)).filter(|permit| !permit.is_empty())
+    }
+
+    fn purge(&self, topic_id: TopicId, permit: &Permit) {
+        // The controller checks the time again, because the topic may have been undeleted and
+        // deleted since.
+        let only_due = !permit.overrides(Guard::Undelete);
         let command = Command::PurgeTopic { topic_id, only_due };
         self.controller.submit(command, Box::new(drop));
     }
@@ -71,15 +87,14 @@ impl Purger {
     /// Purges the topic that was deleted first, of those that take up space on a short disk.
     fn purge_for_space(&self, image: &MetadataImage) {
         let hidden = image.topics.hidden();
-        // Without the registry's topic, schema ids would be issued again.
-        let hidden = hidden.filter(|(_, deletion)| &*deletion.name != SCHEMAS_TOPIC);
         let hidden = hidden.filter(|(topic, _)| self.fills_a_short_disk(topic));
-        if let Some((topic, deletion)) = hidden.min_by_key(|(_, deletion)| deletion.deleted_ms) {
+        let permitted = hidden.filter_map(|(topic, it)| Some((topic, it, self.permit(it, true)?)));
+        if let Some((topic, deletion, permit)) = permitted.min_by_key(|(_, it, _)| it.deleted_ms) {
             tracing::warn!(
                 topic = &*deletion.name, topic_id = %topic.id,
                 "a disk is low on space: purging a deleted topic, which then cannot be undeleted"
             );
-            self.purge(topic.id, false);
+            self.purge(topic.id, &permit);
         }
     }
 }
@@ -100,13 +115,10 @@ impl Task for Purger {
         }
         self.hidden = image.topics.hidden().map(|(topic, _)| topic.id).collect();
         if owns_cluster_tasks(&image, self.node_id) {
-            let now_ms = self.clock.wall_ms();
-            let due = image
-                .topics
-                .hidden()
-                .filter(|(_, it)| it.purge_ms <= now_ms);
+            let hidden = image.topics.hidden();
+            let due = hidden.filter_map(|(topic, it)| Some((topic.id, self.permit(it, false)?)));
             due.take(DUE_MAX)
-                .for_each(|(topic, _)| self.purge(topic.id, true));
+                .for_each(|(id, permit)| self.purge(id, &permit));
         }
         if self.purged_at.is_none_or(|at| now >= at + SPACE_PAUSE) {
             self.purge_for_space(&image);

@@ -15,7 +15,7 @@ use ottla_coordinator::share_state::{
 };
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::{LeaderEpoch, Offset};
-use ottla_replica::hold::Hold;
+use ottla_replica::deletion::Reason;
 use ottla_replica::listener::NameChange;
 use ottla_replica::log_dirs::LogDir;
 use ottla_replica::partition::{CommitCondition, Partition};
@@ -32,8 +32,6 @@ pub type ShareStateRuntime = CoordinatorRuntime<ShareStateService>;
 
 /// The [`Coordinator`] of share partitions.
 pub struct ShareStateService {
-    /// Records that the archive does not have yet are kept until the next checkpoint.
-    pub hold: Arc<Hold>,
     /// The share partitions that their leaders must load; see [`needs_leader`].
     pub(crate) unfinished: Arc<KeyQueue>,
 }
@@ -153,10 +151,8 @@ impl Coordinator for ShareStateService {
         let waiter = || operation.runtime.timer.waiter();
         let deleted = match poll_commit(partition, operation.shard.commit_condition(end), waiter) {
             Ok(false) => return,
-            Ok(true) => {
-                let held = operation.runtime.coordinator.hold.on(partition);
-                partition.delete_records(Some(held.map_or(first, |held| held.min(first))))
-            }
+            // The records that a hold keeps are deleted with a later checkpoint.
+            Ok(true) => partition.delete_before(Reason::ShareState, Some(first)),
             Err(error) => Err(error),
         };
         operation.state.pending.checkpoint = None;

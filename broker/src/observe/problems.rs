@@ -35,6 +35,7 @@ pub fn problems(broker: &Broker) -> Vec<Problem> {
     own.extend(blocked_dead_letters(broker));
     own.extend(super::copies::problems(broker, &image, now));
     own.extend(super::tables::problems(broker, &image));
+    own.extend(super::holds::unserved(broker, &image));
     own.extend(voters_differ(broker, &quorum));
     own.extend(starved_moves(broker, &image, now));
     own.extend(health::MOVES_STALLED.of(broker.replicas.following.moves.stalled(now)));

@@ -14,7 +14,6 @@ use ottla_storage::disk::memory::{Crash, MemoryDisk};
 use ottla_storage::disk::{Disk as _, RecordData, parent, read_file, write_file_atomically};
 use ottla_storage::journal::FILES;
 use ottla_storage::layout::{self, CLEAN_SHUTDOWN};
-use ottla_storage::log::compact::LogAccess as _;
 
 use crate::handlers::testing::TestBroker;
 
@@ -267,7 +266,8 @@ fn the_segments_of_an_earlier_topic_do_not_continue_the_log_of_the_new_one() {
 fn the_checkpoints_of_an_earlier_topic_do_not_apply_to_the_new_one() {
     for is_copied in [false, true] {
         let (test, _) = compacted_since_a_first_pass();
-        test.partition("t", 0).log_start_saved(Offset(15));
+        let partition = test.partition("t", 0);
+        partition.delete_records(Some(Offset(15))).unwrap();
         test.write_checkpoints();
         let first = files_below(&test.disk, "");
         assert!(first["log-start-offset-checkpoint"].ends_with(b"t 0 15\n"));

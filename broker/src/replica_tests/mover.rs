@@ -17,8 +17,8 @@ use ottla_protocol::messages::{
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use ottla_storage::disk::Disk;
 use ottla_storage::disk::memory::{Crash, InjectedError, Injection, MemoryDisk, Operation};
-use ottla_storage::log::compact::LogAccess;
 
+use ottla_replica::deletion::{Guards, Reason, decide};
 use ottla_replica::partition::Partition;
 use ottla_replica::testing::run_with;
 
@@ -388,7 +388,8 @@ fn with_tier() -> TestBroker {
     let released = partition(&test).with_log(|log| {
         log.sync_everything().unwrap();
         log.timeline().write_local_start(Offset(6)).unwrap();
-        log.advance_local_start(Offset(6));
+        let permit = decide(Reason::TierRelease, Offset(0)..Offset(6), Guards::default());
+        log.advance_local_start(&permit);
     });
     released.unwrap();
     test

@@ -10,6 +10,7 @@ use regex::Regex;
 
 use crate::key::{GrammarError, split_list};
 
+pub const ID_KEY: &str = "ottla.archive.id";
 pub const TOPICS_KEY: &str = "ottla.archive.topics";
 pub const EXCLUDE_KEY: &str = "ottla.archive.topics.exclude";
 
@@ -23,7 +24,7 @@ pub struct ArchiveConfig {
     pub keep: Option<Duration>,
     pub max_bytes_per_second: Option<u64>,
     pub store: StoreOptions,
-    pub(crate) selection: TopicSelection,
+    pub selection: TopicSelection,
 }
 
 impl ArchiveConfig {

@@ -4,7 +4,6 @@ use ottla_controller::record::PartitionEpoch;
 use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, TopicPartition};
 use ottla_storage::checkpoint::{CLEANER_OFFSETS, read_offsets};
-use ottla_storage::log::compact::LogAccess;
 
 use super::*;
 use crate::clock::Times;
@@ -281,5 +280,25 @@ fn a_large_source_is_left_to_a_flush_thread_to_be_freed() {
         _ => None,
     });
     assert!(held.unwrap().len_bytes().unwrap() > 1 << 20);
+    assert_eq!(test.values("t", 0).len(), 10);
+}
+
+#[test]
+fn a_hold_that_begins_during_a_round_stops_it() {
+    let test = TestReplicas::with_config(&[("log.cleaner.io.max.bytes.per.second", "100")]);
+    test.create_topic("t", 1);
+    test.configure("t", "cleanup.policy", "compact");
+    fill(&test, "t", 200, 10);
+    let mut cleaner = test.replicas.cleaner_task(Scope::All);
+    run_with(&mut cleaner, test.now, |_| {
+        test.configure("t", "ottla.table", "log");
+        true
+    });
+    assert_eq!(test.values("t", 0).len(), 200);
+    let files = ottla_storage::disk::Disk::list(&*test.disk, "t-0").unwrap();
+    assert!(files.iter().all(|file| !file.name.ends_with(".cleaned")));
+
+    test.configure("t", "ottla.table", "none");
+    run(&test);
     assert_eq!(test.values("t", 0).len(), 10);
 }

@@ -164,7 +164,7 @@ fn a_folder_that_goes_during_a_flush_is_a_failure_only_if_the_partition_is_still
         let flush = partition.begin_flush().unwrap();
         if is_deleted {
             partition.retire();
-            partition.forget();
+            partition.forget(crate::deletion::Reason::DeleteTopic);
         }
         test.disk.rename("t-0", "elsewhere").unwrap();
         test.replicas.flush.flush(partition, flush, None);

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use ottla_protocol::types::Offset;
 use ottla_storage::checkpoint;
-use ottla_storage::log::compact::LogAccess as _;
 
 use crate::clock::Times;
 use crate::manager::ReplicaManager;

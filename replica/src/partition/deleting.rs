@@ -6,6 +6,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_storage::log::{Log, ReadError};
 
 use super::{Effects, Inner, Partition, PartitionError};
+use crate::deletion::Reason;
 
 /// Returns the offset below which `deleted` covers the records of this log.
 fn deleted_below(log: &Log, deleted: DeletedRecords) -> Offset {
@@ -20,6 +21,15 @@ impl Partition {
     /// (DeleteRecords). It never decreases. Readers lose the earlier records immediately; the
     /// caller must make the change durable.
     pub fn delete_records(&self, before: Option<Offset>) -> Result<Offset, PartitionError> {
+        self.delete_before(Reason::DeleteRecords, before)
+    }
+
+    /// Like [`Partition::delete_records`], but stops at the guards that `reason` waits for.
+    pub fn delete_before(
+        &self,
+        reason: Reason,
+        before: Option<Offset>,
+    ) -> Result<Offset, PartitionError> {
         self.with_lock_timeout(|inner, effects| {
             inner.check_not_paused()?;
             inner.check_leads()?;
@@ -33,17 +43,14 @@ impl Partition {
                 }
                 .into());
             }
-            inner.log_mut()?.forget_expired(before);
-            if before <= marks.log_start_offset {
+            let permit = self.advance_log_start(inner, reason, before)?;
+            if permit.is_empty() {
                 inner.dir_assignment.marks_moved.raise();
                 return Ok(marks.log_start_offset);
             }
-            let log = inner.log_mut()?;
-            log.advance_log_start_offset(before)
-                .map_err(ReadError::from)?;
             self.note_deletion(inner);
             self.announce_change(effects);
-            Ok(before)
+            Ok(permit.end())
         })
     }
 
@@ -79,16 +86,14 @@ impl Partition {
             return;
         };
         let mut start = deleted_below(log, deleted);
-        let rises_from = log.log_start_offset();
         if inner.check_leads().is_ok() {
             // Only committed records are deleted, but a new leader may not know that yet.
             let readable = inner.state.raise_high_watermark(start);
             self.became_readable(inner, readable, effects);
         }
         start = start.min(inner.state.high_watermark());
-        let Ok(log) = inner.log_mut() else { return };
-        log.forget_expired(start);
-        if start > rises_from && log.advance_log_start_offset(start).is_ok() {
+        let advanced = self.advance_log_start(inner, Reason::DeleteRecords, start);
+        if advanced.is_ok_and(|permit| !permit.is_empty()) {
             self.note_deletion(inner);
             self.announce_change(effects);
         }

@@ -12,6 +12,7 @@ use ottla_storage::log::{AppendAt, AppendTimeMetadata, Origin, Removals, WindowB
 use super::state::FlushDue;
 use super::{Effects, Inner, Partition, PartitionError, PartitionWriteBack};
 use crate::clock::Times;
+use crate::deletion::Reason;
 
 /// The maximum number of batches per write.
 const WRITE_BATCHES: usize = 512;
@@ -173,7 +174,7 @@ impl Partition {
             if batch.header().last_offset() < inner.log()?.log_end_offset() {
                 continue;
             }
-            inner.begin_with(batch.header().base_offset)?;
+            self.begin_with(inner, batch.header().base_offset)?;
             let log = inner.log_mut()?;
             let end_before = log.log_end_offset();
             let appended = log.append(batch, &at);
@@ -218,7 +219,7 @@ impl Partition {
         }
         let start = leader.log_start_offset.min(log.log_end_offset());
         if start > log.log_start_offset() {
-            log.advance_log_start_offset(start)?;
+            self.advance_log_start(inner, Reason::Replication, start)?;
             self.fire_fetches(effects);
         }
         Ok(())
@@ -262,7 +263,8 @@ impl Partition {
         self.with(|inner, _| {
             inner.check_follows(epoch)?;
             inner.check_not_paused()?;
-            inner.log_mut()?.truncate_fully_and_start_at(offset)?;
+            let permit = self.decide(inner, Reason::Replication, offset);
+            inner.log_mut()?.truncate_fully_and_start_at(&permit)?;
             inner.state.restarted(offset);
             self.changed();
             Ok(())
@@ -273,23 +275,24 @@ impl Partition {
     pub fn waits_for_disk(&self) -> bool {
         self.config().durability == Durability::Commit
     }
-}
 
-impl Inner {
     /// DeleteRecords may have put the leader's log start offset inside a batch. An empty replica
     /// then restarts at that batch's base offset, appends the whole batch, and learns the log start
     /// offset again. Blocks on disk I/O in that case.
-    fn begin_with(&mut self, base_offset: Offset) -> Result<(), PartitionError> {
-        let log = self.log_mut()?;
+    fn begin_with(&self, inner: &mut Inner, base_offset: Offset) -> Result<(), PartitionError> {
+        let log = inner.log()?;
         if base_offset < log.log_end_offset()
             && log.local_log_start_offset() == log.log_end_offset()
         {
-            log.truncate_fully_and_start_at(base_offset)?;
-            self.state.restarted(base_offset);
+            let permit = self.decide(inner, Reason::Replication, base_offset);
+            inner.log_mut()?.truncate_fully_and_start_at(&permit)?;
+            inner.state.restarted(base_offset);
         }
         Ok(())
     }
+}
 
+impl Inner {
     pub(super) fn check_follows(&self, epoch: LeaderEpoch) -> Result<(), PartitionError> {
         if !self.state.is_led_here() && self.state.leader_epoch() == epoch {
             Ok(())

@@ -15,6 +15,7 @@ use super::{
     Appended, CommitCondition, Effects, Inner, LeaderOffsets, Partition, PartitionError, Replicated,
 };
 use crate::clock::Times;
+use crate::deletion::{Guard, Reason, Rule};
 
 /// A batch range is appended in steps of about this many bytes. The partition's lock is released
 /// between them, so that consumers and followers can read.
@@ -106,22 +107,26 @@ impl Partition {
             .first()
             .filter(|first| first.header().base_offset < start)
         {
-            inner
-                .log_mut()?
-                .truncate_fully_and_start_at(first.header().base_offset)?;
+            let permit = self.decide(inner, Reason::Replication, first.header().base_offset);
+            inner.log_mut()?.truncate_fully_and_start_at(&permit)?;
         }
         let appended = self.append_copies(inner, effects, batches, times, done);
-        let log = inner.log_mut()?;
-        if log.log_end_offset() < start {
-            log.truncate_fully_and_start_at(start)?
-        } else if log.local_log_start_offset() < start {
-            log.advance_log_start_offset(start)?
+        if inner.log()?.local_log_start_offset() < start {
+            let permit = self.decide(inner, Reason::Replication, start);
+            let log = inner.log_mut()?;
+            if log.log_end_offset() < start {
+                log.truncate_fully_and_start_at(&permit)?
+            } else {
+                log.advance_log_start_offset(&permit)?
+            }
         }
         let size_bytes = inner.state.log_end().bytes - before.bytes;
         self.note_append(size_bytes, effects);
         appended.inspect(|()| self.counters.produced(records, size_bytes))
     }
 
+    /// Advances the log start offset towards that of the source. The writer learns from the
+    /// response how far it got, and repeats the offset until the guards allow all of it.
     fn follow_start(
         &self,
         inner: &mut Inner,
@@ -130,12 +135,16 @@ impl Partition {
         effects: &mut Effects,
     ) -> Result<bool, PartitionError> {
         let start = at.log_start_offset.min(inner.state.high_watermark());
-        // A link cannot distinguish the source's retention from DeleteRecords.
+        let reason = match at.is_lost {
+            _ if inner.config.is_being_restored => Reason::Restore,
+            true => Reason::LinkGap,
+            false => Reason::Link,
+        };
+        let permit = self.advance_log_start(inner, reason, start)?;
+        let rises = !permit.is_empty();
         let keeps =
-            inner.config.state_window_ms > 0 && !inner.config.is_being_restored && !at.is_lost;
+            inner.config.state_window_ms > 0 && permit.rule(Guard::StateWindow) == Rule::Keeps;
         let log = inner.log_mut()?;
-        let rises = start > log.log_start_offset();
-        log.advance_log_start_offset(start)?;
         let start = log.log_start_offset();
         if keeps && rises {
             self.note_expiry(inner);

@@ -11,7 +11,7 @@ use ottla_protocol::types::Offset;
 use ottla_storage::disk::{Disk, RecordData};
 use ottla_storage::log::Log;
 
-use super::{Inner, LogSlot, Partition, PartitionError};
+use super::{GuardedLog, Inner, LogSlot, Partition, PartitionError};
 use crate::dirty::DirtyShare;
 use crate::log_dirs::{DirAssignment, LogDir};
 
@@ -201,7 +201,7 @@ impl Partition {
             copy.adopt_starts_of(original)?;
             copy.assign_leader_epoch(inner.state.leader_epoch());
             copy.use_journal(Arc::clone(&dir.journal));
-            inner.slot = LogSlot::Open(Box::new(copy));
+            inner.slot = LogSlot::Open(GuardedLog::new(copy));
             self.note_deletion(inner);
             inner.dir_assignment = dir.dir_assignment();
             self.place.store(Arc::clone(dir));

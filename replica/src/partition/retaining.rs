@@ -6,14 +6,15 @@
 //! `crate::retention`, and DeleteRecords is handled elsewhere.
 
 use ottla_config::TopicConfig;
-use ottla_protocol::types::{LeaderEpoch, Offset};
+use ottla_protocol::types::Offset;
 use ottla_storage::log::{AgeCheck, Expired, Log, LogError, OldFiles, Retention};
 
-use super::{Partition, PartitionError};
+use super::{Inner, Partition, PartitionError};
+use crate::deletion::{ALL_OFFSETS, Guard, Reason, Rule, decide};
 
 /// Returns a topic's retention limits. There are none unless its cleanup policy contains `delete`.
 pub(super) fn retention_of(config: &TopicConfig) -> Retention {
-    if !config.cleanup_policy.delete || config.is_being_restored {
+    if !config.cleanup_policy.delete {
         return Retention::default();
     }
     let max_age_ms = config.retention_ms;
@@ -40,98 +41,82 @@ pub struct RetentionCheck {
     pub is_guarded: bool,
 }
 
-/// Applies retention, but stops the log start offset at `cleared_to`, even within a segment,
-/// because two partitions may each have a tombstone for a value in the other. After `wait_ms`, the
-/// segment of such a value has expired too, and the wait ends. Size-based retention never waits.
-fn guarded(
+/// Returns the offset up to which retention need not wait for tombstones. It may lie within a
+/// segment, because two partitions may each have a tombstone for a value in the other. The wait
+/// ends when the segment of such a value has expired too, and size-based retention never waits.
+fn tombstones_from(
     log: &mut Log,
-    retention: &Retention,
-    wait_ms: i64,
+    config: &TopicConfig,
     cleared_to: Offset,
     end: Offset,
     now_ms: i64,
-) -> Result<Option<Expired>, LogError> {
-    let overdue = Retention {
-        max_age_ms: retention.max_age_ms.map(|ms| ms.saturating_add(wait_ms)),
-        ..*retention
-    };
+) -> Result<Offset, LogError> {
+    // The wait is doubled, because the deletion of the hidden value may itself be delayed by a
+    // tombstone that is waiting.
+    let late_ms = period_ms(config).unwrap_or(0);
+    let wait_ms = late_ms.saturating_add(config.segment_ms).saturating_mul(2);
+    let mut overdue = retention_of(config);
+    overdue.max_age_ms = overdue.max_age_ms.map(|ms| ms.saturating_add(wait_ms));
     let forced = log.expired(&overdue, end, now_ms)?;
-    let start = forced.map_or(cleared_to, |it| it.log_start_offset.max(cleared_to));
-    let whole = log.expired(retention, start, now_ms)?;
-    let moves = start > log.local_log_start_offset();
-    Ok((moves || whole.is_some()).then(|| Expired {
-        log_start_offset: start.max(log.local_log_start_offset()),
-        segments: whole.map_or_else(Vec::new, |it| it.segments),
-    }))
+    Ok(forced.map_or(cleared_to, |it| it.log_start_offset.max(cleared_to)))
+}
+
+fn reason_of(inner: &Inner) -> Reason {
+    match inner.state.is_led_here() {
+        true => Reason::Retention,
+        false => Reason::FollowerRetention,
+    }
 }
 
 impl Partition {
-    /// Returns the newest leader epoch of this replica's log that is not above `epoch`, and the end
-    /// of its records. Returns `None` if the log is unavailable or knows no epoch.
-    pub(crate) fn end_of_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
-        let found = self.with_lock_timeout(|inner, effects| {
-            effects.found_nothing = true;
-            let log = inner.log()?;
-            let latest = log.leader_epochs().latest();
-            Ok(latest.and_then(|latest| log.end_offset_for_epoch(epoch.min(latest))))
-        });
-        found.ok().flatten()
-    }
-
     /// Finds the expired segments, and requests a log start offset after them. From `cleared_to`
     /// on, a tombstone may hide a value in another partition.
     pub fn expire(
         &self,
-        held_from: Option<Offset>,
         cleared_to: Option<Offset>,
         now_ms: i64,
     ) -> Result<RetentionCheck, PartitionError> {
         self.with(|inner, _| {
-            let retention = retention_of(&inner.config);
+            let config = self.config();
+            let retention = retention_of(&config);
+            let reason = reason_of(inner);
+            let mut guards = self.guards_of(inner);
             let high_watermark = inner.state.high_watermark();
-            let window_ms = inner.config.state_window_ms;
-            // The wait is doubled, because the deletion of the hidden value may itself be delayed
-            // by a tombstone that is waiting.
-            let late_ms = period_ms(&inner.config).unwrap_or(0);
-            let wait_ms = late_ms
-                .saturating_add(inner.config.segment_ms)
-                .saturating_mul(2);
-            let is_low = inner.dir_assignment.space.state().is_low();
-            // On a follower, the leader determines when records leave the topic's state.
-            let follows = window_ms > 0 && !is_low && !inner.state.is_led_here();
-            let is_retained_by_tier = inner.is_retained_by_tier();
             let log = inner.log_mut()?;
-            log.release_expired(now_ms.saturating_sub(window_ms), now_ms);
-            if is_low {
-                log.forget_expired(Offset(i64::MAX));
+            let start = log.local_log_start_offset();
+            let most = decide(reason, start..high_watermark, guards);
+            log.requested_start = Offset::ZERO;
+            log.release_expired(now_ms.saturating_sub(config.state_window_ms), now_ms);
+            if most.rule(Guard::StateWindow) == Rule::Overrides {
+                log.forget_expired(ALL_OFFSETS.end);
             }
-            if is_retained_by_tier {
+            // The tier's task applies retention to a tiered log, and removes its segments.
+            if guards.tier.is_some() {
                 return Ok(RetentionCheck::default());
             }
-            let held_from = if follows {
-                Some(Offset::ZERO)
-            } else {
-                held_from
-            };
-            // Records that DeleteRecords has left below the log start offset are of no use to an
-            // archive.
-            let held_from = held_from.map(|from| from.max(log.local_log_start_offset()));
-            let end = held_from.map_or(high_watermark, |from| from.min(high_watermark));
+            let end = most.end();
             let age_check = log.pending_age_check(&retention, end, now_ms)?;
             let mut expired = log.expired(&retention, end, now_ms)?;
-            let wanted = expired.as_ref().map(|expired| expired.log_start_offset);
-            let cleared_to = cleared_to.map(|to| to.max(log.local_log_start_offset()));
-            let stop = cleared_to.filter(|to| !is_low && wanted > Some(*to));
-            if let Some(stop) = stop {
-                expired = guarded(log, &retention, wait_ms, stop, end, now_ms)?;
+            let wanted = expired.as_ref().map_or(start, |it| it.log_start_offset);
+            if let Some(cleared_to) = cleared_to.filter(|to| *to < wanted) {
+                guards.tombstones = Some(tombstones_from(log, &config, cleared_to, end, now_ms)?);
             }
-            if let Some(expired) = &expired {
-                inner.log_start_wanted = inner.log_start_wanted.max(expired.log_start_offset);
+            let permit = decide(reason, start..wanted, guards);
+            let is_guarded = permit.end() < wanted;
+            if is_guarded {
+                let whole = log.expired(&retention, permit.end(), now_ms)?;
+                expired = (!permit.is_empty() || whole.is_some()).then(|| Expired {
+                    log_start_offset: permit.end(),
+                    segments: whole.map_or_else(Vec::new, |it| it.segments),
+                });
+            }
+            if expired.is_some() {
+                log.requested_start = permit.end();
             }
             Ok(RetentionCheck {
                 expired,
                 age_check,
-                is_guarded: stop.is_some(),
+                is_guarded,
             })
         })
     }
@@ -146,24 +131,29 @@ impl Partition {
     }
 
     /// Advances the log start offset to `offset`, once that or a later one has been checkpointed.
-    pub fn log_start_saved(&self, offset: Offset) {
+    /// Returns false if a truncation or a guard has come in between, and the log starts lower.
+    pub fn log_start_saved(&self, offset: Offset) -> bool {
         self.with(|inner, effects| {
-            let Ok(log) = inner.log_mut() else { return };
-            if let Err(error) = log.advance_log_start_offset(offset) {
-                tracing::error!(
-                    partition = ?self,
-                    %error,
-                    "could not advance the log start offset"
-                );
-                return;
-            }
-            if inner.dir_assignment.space.state().is_low() {
-                self.note_deletion(inner);
-            } else {
-                self.note_expiry(inner);
+            let Ok(log) = inner.log_mut() else {
+                return false;
+            };
+            let end = offset.min(std::mem::take(&mut log.requested_start));
+            let reason = reason_of(inner);
+            let permit = match self.advance_log_start(inner, reason, end) {
+                Ok(permit) => permit,
+                Err(error) => {
+                    let partition = self;
+                    tracing::error!(?partition, %error, "could not advance the log start offset");
+                    return false;
+                }
+            };
+            match permit.rule(Guard::StateWindow) {
+                Rule::Overrides => self.note_deletion(inner),
+                Rule::Keeps | Rule::Waits => self.note_expiry(inner),
             }
             self.announce_change(effects);
-        });
+            permit.end() == offset
+        })
     }
 
     /// Removes the segments below the log start offset from the log. Returns their files, and

@@ -2,6 +2,7 @@
 //! failures.
 
 use ottla_config::{Config, Durability};
+use ottla_controller::MetadataImage;
 use ottla_controller::record::PartitionEpoch;
 use ottla_protocol::batch::{BatchBuilder, RecordBatch};
 use ottla_protocol::types::ProducerId;
@@ -15,6 +16,8 @@ use std::time::Instant;
 use super::state::FlushDue;
 use super::*;
 use crate::clock::Times;
+use crate::live_config::LiveConfig;
+use crate::metadata::MetadataCache;
 use crate::purgatory::{ConnectionSignal, FetchWait, LazyWait};
 use crate::trust::Trust;
 
@@ -60,6 +63,9 @@ pub(super) fn open(
     clock: Arc<dyn Clock>,
 ) -> Partition {
     let id = DirectoryId(TopicId::ZERO.0);
+    let live_config = Arc::new(LiveConfig::new(Arc::new(config.clone())));
+    let metadata = Arc::new(MetadataCache::new(Arc::new(MetadataImage::empty())));
+    let hold = Arc::new(Hold::new(&live_config, &metadata, &clock));
     Partition::new(NewPartition {
         topic: Arc::from("t"),
         topic_id: TopicId::ZERO,
@@ -72,7 +78,7 @@ pub(super) fn open(
         policy: flush_policy(&topic, config),
         config: topic,
         has_predecessor: false,
-        context: PartitionContext::new(&Arc::default(), &clock, false),
+        context: PartitionContext::new(&Arc::default(), &clock, &hold, false),
     })
 }
 
@@ -450,7 +456,7 @@ fn a_closed_partition_says_what_the_checkpoints_need() {
     let marks = world.partition.checkpoint_marks().unwrap();
     assert_eq!(marks.recovery_point, Offset(4));
     assert_eq!(marks.high_watermark, Offset(4));
-    world.partition.forget();
+    world.partition.forget(Reason::DeleteTopic);
     assert!(!world.partition.is_hosted());
 }
 

@@ -28,6 +28,7 @@ use super::{
     Effects, Inner, Isolation, Partition, PartitionError, ReadFrom, Reading, Replicated, Watermarks,
 };
 use crate::clock::Times;
+use crate::deletion::{ALL_OFFSETS, Guards, Permit, Reason, decide};
 
 /// The log may change during a read that does not hold the partition's lock. After this many
 /// attempts the read takes the lock.
@@ -162,8 +163,10 @@ impl Partition {
         let rises = start > log.log_start_offset();
         inner.is_behind_tier = is_behind;
         if rises
+            && self
+                .advance_log_start(inner, Reason::Replication, start)
+                .is_ok()
             && let Ok(log) = inner.log_mut()
-            && log.advance_log_start_offset(start).is_ok()
         {
             log.forget_expired(start);
             self.note_deletion(inner);
@@ -230,22 +233,32 @@ impl Partition {
         })
     }
 
-    /// Returns the local offsets that local retention has passed and that the metadata lists as
-    /// copied. On a disk that is low on space, these are all copied segments.
+    /// Returns the local offsets that may be released, if the store has what the metadata lists.
     pub fn releasable(&self, now_ms: i64) -> Result<Range<Offset>, PartitionError> {
         self.with_lock_timeout(|inner, effects| {
             effects.found_nothing = true;
             let config = Arc::clone(&inner.config);
-            let is_low = inner.dir_assignment.space.state().is_low();
             let copied_to = inner.copied_and_releasable_to()?;
-            let log = inner.log_mut()?;
             let local = limits(config.local_retention_ms(), config.local_retention_bytes());
-            let end = match is_low {
-                true => copied_to,
-                false => log.exceeding(&local, copied_to, now_ms)?,
-            };
-            Ok(log.local_log_start_offset()..end)
+            let retained_from = inner.log_mut()?.exceeding(&local, copied_to, now_ms)?;
+            let permit = self.decide_release(inner, ALL_OFFSETS.end, Some(retained_from))?;
+            Ok(inner.log()?.local_log_start_offset()..permit.end())
         })
+    }
+
+    fn decide_release(
+        &self,
+        inner: &Inner,
+        end: Offset,
+        local_retention: Option<Offset>,
+    ) -> Result<Permit, PartitionError> {
+        let guards = Guards {
+            tier: Some(inner.copied_and_releasable_to()?),
+            local_retention,
+            ..self.guards_of(inner)
+        };
+        let start = inner.log()?.local_log_start_offset();
+        Ok(decide(Reason::TierRelease, start..end, guards))
     }
 
     /// Stops reading the records below `end` from this disk. The caller has proven that the store
@@ -265,8 +278,9 @@ impl Partition {
         }
         timeline.write_local_start(offsets.end)?;
         self.with_lock_timeout(|inner, _| {
-            if offsets.end <= inner.copied_and_releasable_to()? {
-                inner.log_mut()?.advance_local_start(offsets.end);
+            let permit = self.decide_release(inner, offsets.end, None)?;
+            if permit.end() == offsets.end {
+                inner.log_mut()?.advance_local_start(&permit);
             }
             Ok(is_all)
         })
@@ -426,7 +440,8 @@ impl Partition {
             inner.check_follows(epoch)?;
             inner.check_not_paused()?;
             let offset = boundary.local_start;
-            inner.log_mut()?.restart_at_boundary(boundary)?;
+            let permit = self.decide(inner, Reason::Replication, boundary.log_start);
+            inner.log_mut()?.restart_at_boundary(boundary, &permit)?;
             inner.state.restarted(offset);
             self.changed();
             Ok(())
@@ -458,7 +473,8 @@ impl Partition {
             }
             let mut kept = None;
             if !agrees(inner.log()?, &state) {
-                kept = inner.restart_at_tier_end(&state, epochs, open, times.now_ms)?;
+                let permit = self.decide(inner, Reason::Replication, state.start);
+                kept = inner.restart_at_tier_end(&state, &permit, epochs, open, times.now_ms)?;
                 self.note_deletion(inner);
             }
             // A mirror gets the markers from its source again, at their own offsets.
@@ -511,6 +527,7 @@ impl Inner {
     fn restart_at_tier_end(
         &mut self,
         state: &TierState,
+        permit: &Permit,
         epochs: EpochHistory,
         open: &[TieredTransaction],
         now_ms: i64,
@@ -530,13 +547,13 @@ impl Inner {
         let differs_from = divergence(log, &boundary).filter(|_| state.has_records());
         let kept = differs_from.map(|from| log.quarantine_from(from, now_ms));
         let kept = kept.transpose()?;
-        log.restart_at_boundary(boundary)?;
+        log.restart_at_boundary(boundary, permit)?;
         log.assign_leader_epoch(epoch);
         self.state.restarted_as_leader(offset);
         Ok(kept)
     }
 
-    fn tier_covered_to(&self) -> Offset {
+    pub(super) fn tier_covered_to(&self) -> Offset {
         let state = self.tier.as_ref();
         state.map_or(Offset::ZERO, |state| state.covered_to())
     }

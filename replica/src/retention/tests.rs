@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 use ottla_protocol::batch::{BatchBuilder, Compression};
-use ottla_protocol::types::{Offset, TopicPartition};
+use ottla_protocol::types::{LeaderEpoch, Offset, TopicPartition};
 use ottla_storage::checkpoint::{LOG_START_OFFSETS, read_offsets};
 use ottla_storage::disk::Disk;
 use ottla_storage::disk::memory::{InjectedError, Injection, Operation};
@@ -21,7 +21,11 @@ struct World {
 
 /// Creates a topic `t` with one partition and ten records with very old timestamps.
 fn world() -> World {
-    let test = TestReplicas::with_config(&[("log.segment.delete.delay.ms", "5000")]);
+    world_with(&[("log.segment.delete.delay.ms", "5000")])
+}
+
+fn world_with(keys: &[(&str, &str)]) -> World {
+    let test = TestReplicas::with_config(keys);
     test.create_topic("t", 1);
     for _ in 0..10 {
         test.append("t", 0, &[b"value"]);
@@ -172,4 +176,69 @@ fn without_the_checkpoint_file_nothing_is_deleted_and_it_is_tried_again() {
         (world.log_start(), world.saved_start()),
         (10, Some(Offset(10)))
     );
+}
+
+/// This broker has no `ottla.table.url`.
+#[test]
+fn a_table_holds_records_until_it_is_known_to_have_those_of_this_log() {
+    let mut world = world();
+    world.test.configure("t", "ottla.table", "log");
+    let partition = world.partition();
+    let epoch = partition.leadership().1;
+    world.pass(30_000);
+    assert_eq!(world.log_start(), 0);
+    for (reported, start) in [(LeaderEpoch::NONE, 0), (epoch.successor(), 0), (epoch, 10)] {
+        let tables = &world.test.replicas.hold.tables;
+        tables.release(partition.topic_id, vec![(Offset(10), reported)]);
+        world.pass(300_000);
+        assert_eq!(world.log_start(), start, "{reported}");
+    }
+}
+
+#[test]
+fn a_low_disk_counts_an_overrun_if_the_backup_is_not_known_to_be_of_this_log() {
+    for (is_known, overruns) in [(true, 0), (false, 1)] {
+        let mut world = world_with(&[
+            ("ottla.archive.url", "/archive"),
+            ("ottla.disk.reject.free.bytes", "0"),
+            ("ottla.disk.warning.free.bytes", "2000000"),
+        ]);
+        let partition = world.partition();
+        let hold = Arc::clone(&world.test.replicas.hold);
+        let epoch = partition.leadership().1;
+        let epoch = if is_known { epoch } else { epoch.successor() };
+        hold.release([(partition.topic_id, 0, vec![(Offset(10), Some(epoch))])].into_iter());
+        world.test.disk.set_capacity_bytes(Some(1_000_000));
+        world.test.replicas.check_disks();
+        world.pass(30_000);
+        assert_eq!((world.log_start(), hold.sample().overruns), (10, overruns));
+    }
+}
+
+#[test]
+fn a_hold_that_begins_while_the_checkpoint_fails_keeps_the_expired_records() {
+    let mut world = world();
+    let refuse = Injection::always(Operation::Create, InjectedError::NoSpace);
+    world.test.disk.inject(refuse.on(LOG_START_OFFSETS));
+    world.pass(30_000);
+    let partition = world.partition();
+    let checkpointed_start = || partition.checkpoint_marks().unwrap().log_start_offset;
+    assert_eq!(checkpointed_start(), Offset(10));
+    world.test.configure("t", "ottla.table", "log");
+    world.test.disk.clear_injections();
+    world.pass(2_000);
+    assert_eq!((world.log_start(), checkpointed_start()), (0, Offset(0)));
+    assert_eq!(world.test.values("t", 0).len(), 10);
+}
+
+#[test]
+fn a_truncation_cancels_the_log_start_offset_that_retention_has_requested() {
+    let world = world();
+    world.test.configure("t", "retention.bytes", "0");
+    let partition = world.partition();
+    let checkpointed_start = || partition.checkpoint_marks().unwrap().log_start_offset;
+    partition.expire(None, 1).unwrap();
+    assert_eq!(checkpointed_start(), Offset(10));
+    partition.with_log(|log| log.truncate_to(Offset(4)).unwrap());
+    assert_eq!(checkpointed_start(), Offset(0));
 }

@@ -21,6 +21,7 @@ use bytes::Bytes;
 use ottla_controller::tier::{TierChange, TierIndex, TierState};
 use ottla_controller::{Command, CommandReply};
 use ottla_protocol::types::Offset;
+use ottla_replica::deletion::{Permit, Reason};
 use ottla_replica::partition::{Partition, TierView};
 use ottla_storage::archive::{IndexName, Name, folder, index_folder};
 use ottla_store::pending::Pending;
@@ -104,7 +105,7 @@ impl<'a> Leader<'a> {
             swept_to: old.swept_to.max(old.end),
             ..TierIndex::default()
         };
-        self.commit(Some(index), Offset::ZERO, Vec::new()).await
+        self.commit(Some(index), None, Vec::new()).await
     }
 
     /// Whether the metadata lacks a log start offset that the leader's log has reached.
@@ -116,7 +117,7 @@ impl<'a> Leader<'a> {
     }
 
     pub(crate) async fn commit_start(&mut self) -> Result<(), TierError> {
-        self.commit(None, Offset::ZERO, Vec::new()).await
+        self.commit(None, None, Vec::new()).await
     }
 
     /// Writes an empty index. It precedes every records object, so that the objects of a deleted
@@ -235,9 +236,16 @@ impl<'a> Leader<'a> {
         }
         let replaced = self.state.index.root.as_deref().and_then(IndexName::parse);
         garbage.extend(replaced.map(Garbage::Index));
+        // The requests to the store may have taken long, so the guards are read again.
         let start = Offset(root.start);
+        let permit = self.partition.permit(Reason::TierRetention, start)?;
+        if permit.end() < start {
+            return Err(TierError::superseded(
+                "a hold now keeps the expired records",
+            ));
+        }
         self.tier.remember(self.of, name, Value::Root(root.into()));
-        self.commit(Some(index), start, garbage).await?;
+        self.commit(Some(index), Some(permit), garbage).await?;
         if let Some(replaced) = replaced {
             self.tier.forget(self.of, replaced);
         }
@@ -261,12 +269,12 @@ impl<'a> Leader<'a> {
         })
     }
 
-    /// Commits an index and a log start offset, which is at least that of the log. On success the
-    /// garbage is scheduled for deletion.
+    /// Commits an index, and the log start offset of the log or of the permit, whichever is higher.
+    /// On success the garbage is scheduled for deletion.
     async fn commit(
         &mut self,
         mut index: Option<TierIndex>,
-        start: Offset,
+        permit: Option<Permit>,
         garbage: Vec<Garbage>,
     ) -> Result<(), TierError> {
         for one in &garbage {
@@ -285,7 +293,7 @@ impl<'a> Leader<'a> {
             topic_id: self.of.0,
             partition: self.of.1,
             leader_epoch,
-            start: start.max(own_start),
+            start: permit.map_or(own_start, |permit| permit.end().max(own_start)),
             index: index.map(|index| (self.state.index.version, index)),
         };
         let reply = Pending::<Result<CommandReply, String>>::default();

@@ -235,7 +235,7 @@ impl Tier {
         };
         self.review_damage(partition).await;
         if upkeep.trash.is_due(self.clock.now()) {
-            let is_archived = self.config().archive.includes(&partition.topic);
+            let is_archived = self.hold.is_archived(&partition.topic);
             self.empty_trash(of, &mut upkeep.trash, is_archived).await?;
         }
         Ok(led? || upkeep.trash.is_due(self.clock.now()))

@@ -76,7 +76,7 @@ impl Host for BrokerHost {
             compacted_to: marks.compacted_to.0,
             high_watermark,
             size_bytes: partition.size_bytes(),
-            archived_end: replicas.hold.archived_end(partition).map(|end| end.0),
+            archived_end: replicas.hold.archived_end(partition.key()).map(|end| end.0),
         })
     }
 

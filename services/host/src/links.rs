@@ -18,6 +18,7 @@ use ottla_link::layout::LocalTopic;
 use ottla_link::report::Progress;
 use ottla_link::run::{Links, Node};
 use ottla_protocol::types::{BrokerId, TopicId};
+use ottla_replica::deletion::{ALL_OFFSETS, Reason};
 use ottla_service::Board;
 
 use crate::local_broker::{LocalBroker, TIMEOUT};
@@ -146,7 +147,8 @@ impl Node for Host {
     fn held_from(&self, topic: TopicId, partition: i32) -> Option<i64> {
         let replicas = &self.local.get()?.replicas;
         let topic = replicas.partitions.topic_by_id(topic)?;
-        Some(replicas.hold.on(topic.partition(partition)?)?.0)
+        let permit = (topic.partition(partition)?).permit(Reason::Link, ALL_OFFSETS.end);
+        Some(permit.ok()?.end().0)
     }
 
     fn accepts_config(&self, key: &str, value: &str) -> bool {

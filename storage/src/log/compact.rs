@@ -43,7 +43,7 @@ use super::error::{Fault, LogError};
 /// The reason why a compaction round ended early. Groups that were already swapped in remain.
 #[derive(Debug, Error)]
 pub enum CompactionError {
-    /// The caller's throttle callback stopped the round.
+    /// The caller stopped the round.
     #[error("compaction was stopped")]
     Stopped,
     /// Segments were deleted or truncated during the round. A new round will see the current log.

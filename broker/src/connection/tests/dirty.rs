@@ -120,6 +120,6 @@ fn within_the_budget_nobody_waits_and_what_is_synced_does_not_count() {
         .partitions
         .get("t", 1)
         .unwrap()
-        .forget();
+        .forget(ottla_replica::deletion::Reason::DeleteTopic);
     assert_eq!(used(&wire), 0, "a deleted log waits for nothing");
 }

@@ -21,7 +21,7 @@ use crate::handlers::wire::{
     ALL_CLUSTER_OPERATIONS, address, authorized_operations, broker_id, text,
 };
 use crate::observe::problems::problems;
-use crate::observe::{copies, tier};
+use crate::observe::{copies, holds, tier};
 use crate::request::context::RequestContext;
 use crate::request::reply::Reply;
 use crate::security::authorize::{hidden_topics, would_allow};
@@ -112,11 +112,7 @@ fn private_fields(
         fields.insert(SAMPLES_TAG, json(&ctx.broker.last_hour.points(&subject)));
     }
     if request.unknown_tagged_fields.contains_key(&ARCHIVING_TAG) {
-        let replicas = &ctx.broker.replicas;
-        let sample = replicas
-            .hold
-            .sample(&replicas.partitions, &ctx.broker.metadata.image());
-        fields.insert(ARCHIVING_TAG, json(&sample));
+        fields.insert(ARCHIVING_TAG, json(&holds::archive_sample(ctx.broker)));
     }
     if let Some(topics) = request.unknown_tagged_fields.get(&TIERS_TAG)
         && let Ok(topics) = serde_json::from_slice::<BTreeSet<String>>(topics)

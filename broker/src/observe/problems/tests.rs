@@ -11,7 +11,6 @@ use ottla_protocol::messages::DescribeClusterRequest;
 use ottla_protocol::private_tags::REPORT_TAG;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_storage::disk::memory::Crash;
-use ottla_storage::log::compact::LogAccess as _;
 use ottla_storage::log::quarantine;
 
 use super::*;

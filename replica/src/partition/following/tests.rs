@@ -10,7 +10,6 @@ use ottla_controller::record::{BrokerEpoch, PartitionEpoch};
 use ottla_protocol::batch::{BatchBuilder, RecordBatchView};
 use ottla_protocol::types::{BrokerId, ProducerId, TopicId};
 use ottla_storage::disk::MemoryDisk;
-use ottla_storage::log::compact::LogAccess;
 use ottla_storage::log::{Log, LogConfig};
 
 use super::*;

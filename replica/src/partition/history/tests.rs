@@ -4,7 +4,6 @@
 use ottla_protocol::batch::BatchBuilder;
 use ottla_storage::disk::Disk;
 use ottla_storage::disk::memory::{Crash, MemoryDisk};
-use ottla_storage::log::compact::LogAccess;
 use ottla_storage::log::{Log, OpenLog};
 
 use super::*;
@@ -74,9 +73,10 @@ fn the_window_holds_compaction_back_by_append_times() {
     checkpoint(&test, &partition);
     let end_at = |now_ms| {
         partition
-            .cleanable(None, now_ms)
+            .next_round(now_ms)
             .unwrap()
             .unwrap()
+            .cleanable
             .first_uncleanable
             .0
     };

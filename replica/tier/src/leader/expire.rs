@@ -1,6 +1,7 @@
 //! Retention of the whole log. The commit advances the log start offset, and the objects below it
 //! are deleted later. The rule is that of local segments, with an object in the place of a segment.
 
+use ottla_replica::deletion::{ALL_OFFSETS, Reason};
 use ottla_replica::partition::TierView;
 use ottla_storage::archive::IndexName;
 
@@ -31,8 +32,8 @@ impl Leader<'_> {
         })
     }
 
-    /// Removes expired objects from the index. Returns false if there were none. An object stays
-    /// until the topic's table has its records.
+    /// Removes expired objects from the index. Returns false if there were none, or if a guard
+    /// keeps them.
     pub(crate) async fn expire(&mut self) -> Result<bool, TierError> {
         let now_ms = self.tier.clock.wall_ms();
         if !Leader::has_expired(&self.view, now_ms) {
@@ -45,8 +46,8 @@ impl Leader<'_> {
         let root = &mut edit.root;
         let retention = &self.view.retention;
         let log_start = self.state.start.0;
-        let table_from = self.tier.hold.tables.lacks_from(self.partition);
-        let kept_from = table_from.map_or(i64::MAX, |from| from.0.max(log_start));
+        let permit = (self.partition).permit(Reason::TierRetention, ALL_OFFSETS.end)?;
+        let kept_from = permit.end().0;
         let is_held = oldest.first().is_some_and(|first| first.end() > kept_from);
         if is_held && !Leader::has_passed_root(&self.view) {
             return Ok(false);

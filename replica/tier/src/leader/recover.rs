@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ottla_protocol::types::Offset;
+use ottla_replica::deletion::Reason;
 use ottla_replica::partition::TierView;
 use ottla_storage::archive::{IndexName, index_folder};
 
@@ -62,8 +63,8 @@ impl Leader<'_> {
         index.swept_to = index.swept_to.max(index.end);
         let partition = self.partition;
         tracing::warn!(?partition, %name, "the store has a newer index than the metadata");
-        self.commit(Some(index), Offset(root.start), Vec::new())
-            .await
+        let permit = partition.permit(Reason::Replication, Offset(root.start))?;
+        self.commit(Some(index), Some(permit), Vec::new()).await
     }
 
     /// Whether the metadata names a root that the store lacks or has damaged.

@@ -24,6 +24,11 @@ pub trait LogAccess {
     fn tombstone_guard(&self) -> Option<Arc<TombstoneGuard>> {
         None
     }
+
+    /// Whether the round may replace its next group of segments. Otherwise it stops.
+    fn may_replace(&self) -> bool {
+        true
+    }
 }
 
 fn locked<T, E: Into<CompactionError>>(
@@ -50,6 +55,10 @@ pub fn compact(
     round.guard = access.tombstone_guard();
     round.build_map(pace)?;
     while let Some(rewritten) = round.rewrite_next(pace)? {
+        if !access.may_replace() {
+            round.remove_output(rewritten.extents[0].base_offset);
+            return Err(CompactionError::Stopped);
+        }
         round.move_window(rewritten.extents.last().map(|last| last.end_offset))?;
         swap_in(access, rewritten, old_files)?;
     }

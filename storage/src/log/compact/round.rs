@@ -480,14 +480,19 @@ impl Compaction {
             let path = cleaned_path(&self.dir, base);
             let result = self.rewrite_group(group, &path, pace);
             if !matches!(result, Ok(Some(_))) {
-                // A failure is harmless, because recovery also removes the file.
-                let _ = remove_if_exists(&*self.disk, &path);
+                self.remove_output(base);
             }
             if let Some(rewritten) = result? {
                 return Ok(Some(rewritten));
             }
         }
         Ok(None)
+    }
+
+    /// Removes the output of a group that is not swapped in. A failure is harmless, because
+    /// recovery also removes the file.
+    pub(super) fn remove_output(&self, base: Offset) {
+        let _ = remove_if_exists(&*self.disk, &cleaned_path(&self.dir, base));
     }
 
     fn rewrite_group(

@@ -76,7 +76,7 @@ impl Timeline {
         })
     }
 
-    pub(in crate::log) fn compaction(&self) -> WindowBound {
+    pub fn compaction(&self) -> WindowBound {
         self.memory.lock().compaction
     }
 

@@ -23,7 +23,6 @@ use ottla_storage::disk::{Disk, RecordData, read_file, write_file_atomically};
 use ottla_storage::journal::{self, Record};
 use ottla_storage::layout::{self, SegmentFile};
 use ottla_storage::log::Log;
-use ottla_storage::log::compact::LogAccess as _;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
@@ -285,8 +284,11 @@ fn committed_state(machine: &Machine) -> Result<Option<(TopicId, State)>, Violat
         return Ok(None);
     };
     let id = replica.topic_id;
-    let read = |log: &mut Log| state_of(log, id, marks.high_watermark.min(log.recovery_point()));
-    let state = replica.with_log(read).transpose()?;
+    let state = replica.with_log(|log| {
+        let end = marks.high_watermark.min(log.recovery_point());
+        state_of(log, id, end)
+    });
+    let state = state.transpose()?;
     Ok(state.map(|state| (replica.topic_id, state)))
 }
 

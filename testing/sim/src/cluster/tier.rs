@@ -210,6 +210,9 @@ impl Run {
         self.world.step()?;
         self.check_store()?;
         self.observe()?;
+        if self.is_archived && self.world.summary.steps.is_multiple_of(32) {
+            self.report_backups();
+        }
         for writer in &mut self.writers {
             writer.act(&mut self.world, &mut self.logs)?;
         }
@@ -228,6 +231,20 @@ impl Run {
             }
         }
         Ok(())
+    }
+
+    /// Stands in for the archiver, for which retention waits: reports a backup of all committed
+    /// records to each broker.
+    fn report_backups(&self) {
+        for broker in self.world.machines.iter().filter_map(Machine::broker) {
+            let replicas = &broker.replicas;
+            replicas.hold.release(self.logs.iter().filter_map(|log| {
+                let topic = replicas.partitions.topic_by_id(log.id)?;
+                let marks = topic.partition(0)?.marks().ok()?;
+                let end = (marks.high_watermark, Some(marks.leader_epoch));
+                Some((log.id, 0, vec![end]))
+            }));
+        }
     }
 
     fn observe(&mut self) -> Result<(), Violation> {

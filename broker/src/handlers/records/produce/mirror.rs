@@ -149,18 +149,9 @@ impl Produce {
                 Ok((partition.end_with_condition(true)?, false))
             }
             Order::Append(at) => {
-                // The link stays behind the hold, unless the disk is low on space.
-                let may_pass_hold = !at.is_lost
-                    && !partition.config().is_being_restored
-                    && partition.log_dir().space.state().is_low();
                 let range = BatchRange::check(at, task.batches, times.now_ms)?;
                 let arrange = |done| flush.arrange_replicated(&partition, done);
-                let (appended, has_risen) = partition.append_batch_range(range, arrange, times)?;
-                if has_risen && may_pass_hold {
-                    let hold = &self.broker.replicas.hold;
-                    hold.note_removal(&partition, appended.log_start_offset);
-                }
-                Ok((appended, has_risen))
+                partition.append_batch_range(range, arrange, times)
             }
         }
     }
