@@ -37,7 +37,7 @@ impl Host for BrokerHost {
         for topic in image
             .topics
             .iter()
-            .filter(|one| archive.includes(&one.name))
+            .filter(|one| broker.replicas.hold.is_archived(&one.name))
         {
             partitions.extend((0..).zip(&topic.partitions).map(|(partition, one)| {
                 let follows = |id: &&_| **id != one.leader && one.isr.contains(id) && is_alive(id);
