@@ -124,6 +124,38 @@ fn a_link_deletes_only_records_that_the_archive_has() -> Result<()> {
 }
 
 #[test]
+fn a_deletion_that_waits_is_dropped_when_the_copy_gets_its_own_retention() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let (store, unmounted) = (folder.path().join("archive"), folder.path().join("away"));
+    let source = Broker::start_ours(|it| it)?;
+    let destination = Broker::start_ours(|it| {
+        it.with("ottla.archive.url", store.display())
+            .with("ottla.archive.interval.ms", 300)
+    })?;
+    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let copy_one = |start, end| {
+        client::change(from, "t", 0, "a=0")?;
+        wait_for_offsets(to, "t", (start, end))
+    };
+    ottla_ok(from, "topic create t -p 1")?;
+    ottla_ok(to, &format!("link create l --from {from} --topics t"))?;
+    copy_one(0, 1)?;
+    wait_until_copied(&destination, "archive")?;
+
+    std::fs::rename(&store, &unmounted)?;
+    copy_one(0, 2)?;
+    ottla_ok(from, "topic trim t --before 2 --yes")?;
+    copy_one(1, 3)?;
+    ottla_ok(to, "topic config t --set retention.ms=-1")?;
+    // The fetch that is waiting may still use the old settings, but the next one does not.
+    copy_one(1, 4)?;
+    copy_one(1, 5)?;
+    std::fs::rename(&unmounted, &store)?;
+    wait_until_copied(&destination, "archive")?;
+    copy_one(1, 6)
+}
+
+#[test]
 fn a_disk_that_is_low_on_space_reports_what_a_link_deletes_and_spares_tiered_topics() -> Result<()>
 {
     let folder = tempfile::tempdir()?;

@@ -18,7 +18,6 @@ use ottla_link::layout::LocalTopic;
 use ottla_link::report::Progress;
 use ottla_link::run::{Links, Node};
 use ottla_protocol::types::{BrokerId, TopicId};
-use ottla_replica::deletion::{ALL_OFFSETS, Reason};
 use ottla_service::Board;
 
 use crate::local_broker::{LocalBroker, TIMEOUT};
@@ -142,13 +141,6 @@ impl Node for Host {
         let topic = self.local.get()?.replicas.partitions.topic_by_id(topic)?;
         let marks = topic.partition(partition)?.marks();
         Some(marks.map_or(0, |marks| marks.log_start_offset.0))
-    }
-
-    fn held_from(&self, topic: TopicId, partition: i32) -> Option<i64> {
-        let replicas = &self.local.get()?.replicas;
-        let topic = replicas.partitions.topic_by_id(topic)?;
-        let permit = (topic.partition(partition)?).permit(Reason::Link, ALL_OFFSETS.end);
-        Some(permit.ok()?.end().0)
     }
 
     fn accepts_config(&self, key: &str, value: &str) -> bool {

@@ -61,9 +61,6 @@ pub trait Node: Send + Sync {
     /// Returns `None` if this broker has no replica of the partition, and 0 if its log cannot be
     /// read.
     fn log_start_offset(&self, topic: TopicId, partition: i32) -> Option<i64>;
-    /// Returns the offset from which a local partition keeps its records, because its archive or
-    /// its table lacks them.
-    fn held_from(&self, topic: TopicId, partition: i32) -> Option<i64>;
     /// Returns whether this is a valid topic setting in this cluster.
     fn accepts_config(&self, key: &str, value: &str) -> bool;
     /// Connects to this cluster with the broker's own permissions.

@@ -23,6 +23,8 @@ use crate::layout::{Leader, LocalTopic};
 use crate::report::failed;
 
 const POLL: Duration = Duration::from_millis(500);
+/// How often a log start offset is sent again while the copy's archive or table holds it back.
+const RESEND_INTERVAL: Duration = Duration::from_secs(1);
 /// A fetch may wait a minute for the source's quota.
 const STEP_TIME_MAX: Duration = Duration::from_secs(120);
 /// Limits that fetch a single batch. A broker returns the first batch whole, regardless of the
@@ -39,8 +41,10 @@ pub(super) type Share = BTreeMap<At, Arc<LocalTopic>>;
 struct FetchState {
     topic_id: TopicId,
     end: i64,
-    /// The log start offset that was last written to the copy, and the source's high watermark.
+    /// The log start offset that was last sent to the copy, and the source's high watermark.
     marks: Option<(i64, i64)>,
+    /// When to send that log start offset again, if the copy has not reached it.
+    resend_at: Option<Instant>,
     /// The source leader and epoch under which the source's log was verified to continue the copy.
     checked: Option<Leader>,
 }
@@ -154,7 +158,9 @@ impl Copier {
         let is_quiet = |at: &At, range: &BatchRange| {
             let start = self.start_of_copy(link, &share[at], at, range);
             let marks = (start, range.high_watermark);
-            range.is_empty() && self.states[at].marks == Some(marks)
+            let state = &self.states[at];
+            let is_due = state.resend_at.is_some_and(|due| due <= now());
+            range.is_empty() && state.marks == Some(marks) && !is_due
         };
         let (quiet, changed): (BTreeMap<_, _>, _) = fetched
             .into_iter()
@@ -202,6 +208,7 @@ impl Copier {
                             topic_id,
                             end,
                             marks: None,
+                            resend_at: None,
                             checked: None,
                         },
                     );
@@ -231,21 +238,19 @@ impl Copier {
         self.source.fetch_ranges(&brokers, &ends.collect(), limits)
     }
 
-    /// Returns the log start offset that the copy should have. A link cannot tell the source's
-    /// retention from DeleteRecords, so both wait for the copy's archive and table. They do not
-    /// wait after a gap, so that the archive and the table name the offsets that they lack.
+    /// Returns the log start offset that the copy should have. The broker decides how much of it
+    /// takes effect.
     fn start_of_copy(&self, link: &Link, topic: &LocalTopic, at: &At, range: &BatchRange) -> i64 {
         let start = range.log_start_offset;
-        let is_there = self.states[at].marks.is_some_and(|marks| marks.0 == start);
-        if is_there || range.is_lost && range.from == 0 {
-            return start;
+        let state = &self.states[at];
+        let is_there =
+            state.resend_at.is_none() && state.marks.is_some_and(|marks| marks.0 == start);
+        let is_first = range.is_lost && range.from == 0;
+        if is_there || is_first || !has_own_retention(link, topic) {
+            start
+        } else {
+            0
         }
-        if has_own_retention(link, topic) {
-            return 0;
-        }
-        let held_from = self.run.node.held_from(topic.id, at.1);
-        let held_from = held_from.filter(|_| !range.is_lost);
-        held_from.map_or(start, |from| from.min(start))
     }
 
     fn write(&mut self, link: &Link, share: &Share, ranges: &BTreeMap<At, BatchRange>) {
@@ -262,6 +267,9 @@ impl Copier {
                         let range = &to_write[&at];
                         if let Some(state) = self.states.get_mut(&at) {
                             state.marks = Some((range.log_start_offset, range.high_watermark));
+                            let start = run.node.log_start_offset(state.topic_id, at.1);
+                            let is_held = start < Some(range.log_start_offset);
+                            state.resend_at = is_held.then(|| now() + RESEND_INTERVAL);
                         }
                         self.advance(&at, range);
                     }

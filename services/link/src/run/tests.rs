@@ -81,10 +81,6 @@ impl Node for Broker {
         Some(0)
     }
 
-    fn held_from(&self, _: TopicId, _: i32) -> Option<i64> {
-        None
-    }
-
     fn accepts_config(&self, _: &str, _: &str) -> bool {
         true
     }
