@@ -1,4 +1,4 @@
-//! The health of the topics' tables.
+//! The tables for which this broker has no store. A broker with one reports through its board.
 
 use std::collections::BTreeSet;
 
@@ -9,10 +9,7 @@ use crate::broker::Broker;
 
 pub(super) fn problems(broker: &Broker, image: &MetadataImage) -> Option<Problem> {
     if broker.config.table.url.is_some() {
-        let failures = broker.replicas.hold.tables.failures().into_iter();
-        return health::TABLES_FAILING.of(failures.filter_map(|(id, why)| {
-            Some(format!("{}: {why}", image.topics.visible_by_id(id)?.name))
-        }));
+        return None;
     }
     let partitions = broker.replicas.partitions.all();
     let with_tables = partitions

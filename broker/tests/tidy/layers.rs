@@ -72,6 +72,8 @@ const ARROWS: &[(&str, &[&str])] = &[
         "services/table",
         &[
             "ottla-client",
+            "ottla-platform",
+            "ottla-service",
             "ottla-protocol",
             "ottla-rows",
             "ottla-security",

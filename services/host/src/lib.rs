@@ -83,7 +83,9 @@ impl Copies {
         }
         if let Some(tables) = self.stores.tables.take() {
             let catalog = self.stores.catalog.take();
-            self.tables = Some(tables::start(tables, catalog, &self.schemas, &self.local)?);
+            let board = &broker.copies;
+            let service = tables::start(&tables, catalog, &self.schemas, &self.local, board);
+            self.tables = Some(service);
         }
         self.links.start();
         Ok(())

@@ -10,17 +10,22 @@ use ottla_client::error::{Error, Outcome};
 use ottla_config::Config;
 use ottla_config::memory::Budget;
 use ottla_config::table::TABLE_KEY;
+use ottla_controller::Service as ServiceKind;
+use ottla_controller::image::TopicImage;
 use ottla_controller::record::ConfigResource;
+use ottla_controller::version::Level;
+use ottla_protocol::mirror::MIRROR_OF;
 use ottla_protocol::schema_id::SchemaId;
-use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 use ottla_registry::Registry;
 use ottla_registry::bodies::Deleted;
 use ottla_registry::codec::{Missing, Source};
 use ottla_replica::assignments::topic_config;
 use ottla_rows::{Schemas, TopicSchemas};
 use ottla_schema::Schema;
+use ottla_service::{Board, pick_owner};
 use ottla_table::catalog::Catalog;
-use ottla_table::service::{Host, Service, Topic};
+use ottla_table::service::{Host, Replica, Role, Service, Topic};
 use ottla_table::{Definition, Tables};
 
 use crate::local_broker::LocalBroker;
@@ -51,16 +56,29 @@ pub(crate) fn open(config: &Config) -> Outcome<Option<Tables>> {
 }
 
 pub(crate) fn start(
-    tables: Tables,
+    tables: &Tables,
     catalog: Option<Catalog>,
     schemas: &SchemaSource,
     local: &Arc<LocalBroker>,
-) -> std::io::Result<Service> {
+    board: &Board,
+) -> Service {
     let host = BrokerHost {
         local: Arc::clone(local),
         schemas: Arc::clone(schemas),
     };
-    Service::start(tables, catalog, host)
+    Service::start(tables, catalog, host, board)
+}
+
+/// Below level 2 no broker knows which others have the store, and earlier releases leave the work
+/// to the leader of partition 0.
+fn committer_of(topic: &TopicImage, level: Level, able: &[BrokerId]) -> Option<BrokerId> {
+    let leader = topic.partitions.first().map(|it| it.leader);
+    let leader = leader.filter(|id| *id != BrokerId::NONE);
+    if level < Level::SERVICES {
+        return leader;
+    }
+    let replicas = topic.partitions.iter().flat_map(|it| &it.replicas);
+    pick_owner(leader.into_iter().chain(replicas.copied()), able)
 }
 
 struct BrokerHost {
@@ -84,20 +102,28 @@ impl Host for BrokerHost {
         };
         let image = broker.metadata.image();
         let me = broker.node_id;
+        let level = Level::of(&image);
+        let able = image.able_brokers(ServiceKind::Tables);
         let mut topics = Vec::new();
         for topic in image.topics.iter() {
             let overrides = image
                 .configs
                 .of(&ConfigResource::Topic(Arc::clone(&topic.name)));
-            let is_here = || topic.partitions.iter().any(|it| it.replicas.contains(&me));
-            if !overrides.contains_key(TABLE_KEY) || !is_here() {
+            if !overrides.contains_key(TABLE_KEY) {
                 continue;
             }
+            let is_here = topic.partitions.iter().any(|it| it.replicas.contains(&me));
+            let role = match committer_of(topic, level, &able) {
+                committer if committer == Some(me) => Role::Committer,
+                committer if is_here => Role::Reader { committer },
+                _ => continue,
+            };
             let config = topic_config(&broker.config, &image, &topic.name);
             let table = config.table;
             let Some(kind) = table.kind.filter(|_| !config.is_being_restored) else {
                 continue;
             };
+            let is_mirror = overrides.get(MIRROR_OF).is_some_and(|it| !it.is_empty());
             topics.push(Topic {
                 name: Arc::clone(&topic.name),
                 id: topic.id,
@@ -107,13 +133,37 @@ impl Host for BrokerHost {
                 },
                 interval: table.commit_interval,
                 retention: table.snapshot_retention,
-                is_committer: topic.partitions.first().is_some_and(|it| it.leader == me),
+                role,
+                shows_progress: level >= Level::SERVICES && !is_mirror,
             });
         }
         topics.sort_unstable_by_key(|topic| topic.id);
         let has_table = |id| topics.binary_search_by_key(&id, |topic| topic.id).is_ok();
         broker.replicas.hold.tables.retain(has_table);
         topics
+    }
+
+    fn replicas(&self, topic: TopicId) -> Vec<Replica> {
+        let Some(broker) = self.local.get() else {
+            return Vec::new();
+        };
+        let image = broker.metadata.image();
+        let now = broker.clock.now();
+        let hosted = broker.replicas.partitions.topic_by_id(topic);
+        let placements = image.topics.by_id(topic).into_iter();
+        let placements = (0..).zip(placements.flat_map(|it| &it.partitions));
+        let in_sync = placements
+            .filter(|(_, it)| it.leader != BrokerId::NONE && it.isr.contains(&broker.node_id));
+        let replicas = in_sync.filter_map(|(partition, _)| {
+            let log = hosted.as_ref()?.partition(partition);
+            let marks = log.filter(|it| !it.log_dir().is_hung(now))?.marks().ok()?;
+            Some(Replica {
+                partition,
+                log_start_offset: marks.log_start_offset.0,
+                high_watermark: marks.high_watermark.0,
+            })
+        });
+        replicas.collect()
     }
 
     fn marker(&self) -> Option<String> {
@@ -134,12 +184,6 @@ impl Host for BrokerHost {
     fn release(&self, topic: TopicId, offsets: Vec<(Offset, LeaderEpoch)>) {
         if let Some(broker) = self.local.get() {
             broker.replicas.hold.tables.release(topic, offsets);
-        }
-    }
-
-    fn report(&self, topic: TopicId, failure: Option<String>) {
-        if let Some(broker) = self.local.get() {
-            broker.replicas.hold.tables.report(topic, failure);
         }
     }
 }

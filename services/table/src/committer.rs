@@ -5,15 +5,17 @@
 //! committer has in memory is only a cache, which it drops whenever the outcome is not certain.
 
 use std::path::Path;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_platform::wall_ms;
 use ottla_protocol::types::TopicId;
 use ottla_state::topic::ResolvedCut;
-use ottla_state::{At, StateError};
+use ottla_state::{At, Brokers, StateError};
 
 use crate::draft::Draft;
-use crate::metadata::Metadata;
+use crate::losses::{Gap, History, Logs};
+use crate::metadata::{Metadata, Snapshot};
 use crate::properties::{Definition, Properties};
 use crate::store::{Head, Part, TableStore, Tables};
 use crate::sweep::sweep;
@@ -33,6 +35,8 @@ pub struct Committer {
     table: Option<Table>,
     tracker: Tracker,
     swept: Option<Instant>,
+    /// Without it, a new table begins without losses.
+    history: Option<History>,
 }
 
 impl Committer {
@@ -46,7 +50,13 @@ impl Committer {
             table: None,
             tracker: Tracker::new(scratch),
             swept: None,
+            history: None,
         }
+    }
+
+    pub(crate) fn with_history(self, history: History) -> Committer {
+        let history = Some(history);
+        Committer { history, ..self }
     }
 
     /// Returns the newest version that this committer has seen.
@@ -62,13 +72,17 @@ impl Committer {
         definition: &Definition,
         retention: Duration,
     ) -> Outcome {
-        self.refresh()?;
+        self.refresh().inspect_err(|error| {
+            // A new table would replace the damaged one, which had the earlier records.
+            self.history
+                .take_if(|_| error.reason == Reason::TableDamaged);
+        })?;
         let (mut properties, is_new) = self.properties(definition)?;
         let cut = ResolvedCut::at(source.brokers, &self.topic, &At::Latest)?;
         if cut.topic_id != self.topic_id {
             return Err(StateError::UnknownTopic(self.topic.clone()).into());
         }
-        let step = properties.position.step(source.brokers, &cut)?;
+        let mut step = properties.position.step(source.brokers, &cut)?;
         if step.truncated.is_empty() && step.to.has_offsets_of(&properties.position) {
             return self.expire(retention);
         }
@@ -82,7 +96,7 @@ impl Committer {
                 let mut metadata = self.next_metadata(Parent::Head);
                 metadata.properties = properties.to_map();
                 self.commit_metadata(metadata, None, retention)?;
-                return Err(self.lost(partition));
+                return Err(self.store.stopped(partition));
             }
             let topic = &self.topic;
             let from = &step.truncated;
@@ -91,6 +105,9 @@ impl Committer {
                 ?from,
                 "the log was truncated, so its table is rewritten"
             );
+        }
+        if definition.is_log() {
+            step.missing = self.losses(source.brokers, &cut, step.missing, is_new)?;
         }
         let values = (!definition.is_log()).then(|| self.tracker.values(source.brokers, &cut));
         let values = values.transpose()?;
@@ -120,14 +137,35 @@ impl Committer {
         }
     }
 
+    /// Returns the losses of a log table, given the gaps after its position.
+    fn losses(
+        &self,
+        brokers: &mut dyn Brokers,
+        cut: &ResolvedCut,
+        mut gaps: Vec<Gap>,
+        is_new: bool,
+    ) -> Outcome<Vec<Gap>> {
+        if let Some(history) = self.history.as_ref().filter(|_| is_new) {
+            return Logs::of(brokers, cut)?.losses_before_first_commit(history);
+        }
+        if !gaps.is_empty() {
+            let logs = Logs::of(brokers, cut)?;
+            gaps.retain(|gap| logs.is_loss(gap));
+        }
+        Ok(gaps)
+    }
+
     /// Deletes the files that only expired snapshots used. Fails if the newest snapshot lacks one.
-    pub fn sweep(&mut self, retention: Duration) -> Outcome {
+    /// `in_catalog` is the oldest snapshot that another catalog may still have.
+    pub fn sweep(&mut self, retention: Duration, in_catalog: Option<&Snapshot>) -> Outcome {
         let interval = (retention / SWEEPS_PER_RETENTION).min(SWEEP_INTERVAL_MAX);
-        let is_due = self.swept.is_none_or(|at| at.elapsed() >= interval);
+        let is_due = self
+            .swept
+            .is_none_or(|at| ottla_platform::elapsed(at) >= interval);
         if let Some(head) = self.head.as_ref().filter(|_| is_due) {
             self.swept = None;
-            sweep(&self.store, &head.metadata.snapshots)?;
-            self.swept = Some(Instant::now());
+            sweep(&self.store, &head.metadata.snapshots, in_catalog)?;
+            self.swept = Some(ottla_platform::now());
         }
         Ok(())
     }
@@ -136,7 +174,7 @@ impl Committer {
     fn refresh(&mut self) -> Outcome {
         let version = self.store.newest_version()?;
         let known = self.head.as_ref().filter(|it| Some(it.version) == version);
-        if !known.map_or(Ok(false), |head| self.store.has(head))? {
+        if !known.map_or(Ok(false), |head| self.store.has(head.id()))? {
             self.head = None;
             self.table = None;
             self.head = version.map(|it| self.store.read_head(it)).transpose()?;
@@ -155,30 +193,20 @@ impl Committer {
             Some(Properties {
                 lost: Some(partition),
                 ..
-            }) => Err(self.lost(partition)),
+            }) => Err(self.store.stopped(partition)),
             Some(stored) if stored.definition == *wanted => Ok((stored, false)),
             // The topic has everything that a state table has, but a log table may have more.
             Some(stored) if stored.definition.is_log() => {
                 let folder = self.store.folder_location();
                 let what = format!("the table was written with {}", stored.definition);
-                Err(Error::new(Reason::TableConflict, ErrorKind::Conflict, what).why(format!(
-                    "it may have records that the topic no longer has, so it is not replaced; set \
-                     these values again, or move {folder} away to start a new table"
-                )))
+                let why = "it may have records that the topic no longer has, so it is not replaced";
+                let hint =
+                    format!("set these values again, or move {folder} away to start a new table");
+                let error = Error::new(Reason::TableConflict, ErrorKind::Conflict, what);
+                Err(error.why(why).hint(hint))
             }
             _ => Ok((Properties::new(wanted.clone()), true)),
         }
-    }
-
-    fn lost(&self, partition: i32) -> Error {
-        let what = format!(
-            "partition {partition} has lost its log or a compacted part of it, so the table has stopped"
-        );
-        Error::new(Reason::TableConflict, ErrorKind::Conflict, what).why(format!(
-            "it has the only copy of those records, and their offsets are used again; move {} away \
-             to start a new table",
-            self.store.folder_location()
-        ))
     }
 
     /// Commits the snapshot that `change` prepares, unless that returns false.
@@ -214,7 +242,7 @@ impl Committer {
 
     /// Commits a version without a new snapshot if an old one has expired.
     fn expire(&mut self, retention: Duration) -> Outcome {
-        let has_expired = |head: &Head| head.metadata.expired(retention, now_ms()) > 0;
+        let has_expired = |head: &Head| head.metadata.expired(retention, wall_ms()) > 0;
         if !self.head.as_ref().is_some_and(has_expired) {
             return Ok(());
         }
@@ -228,8 +256,8 @@ impl Committer {
 
     fn next_metadata(&self, parent: Parent) -> Metadata {
         match (&self.head, parent) {
-            (Some(head), Parent::Head) => head.metadata.successor(head.version, now_ms()),
-            _ => Metadata::new(self.store.location(Part::Rows)).successor(0, now_ms()),
+            (Some(head), Parent::Head) => head.metadata.successor(head.version, wall_ms()),
+            _ => Metadata::new(self.store.location(Part::Rows)).successor(0, wall_ms()),
         }
     }
 
@@ -239,7 +267,7 @@ impl Committer {
         table: Option<Table>,
         retention: Duration,
     ) -> Outcome {
-        metadata.expire(retention, now_ms());
+        metadata.expire(retention, wall_ms());
         let version = self.version() + 1;
         let head = Head { version, metadata };
         // The files stay after a failure or a refusal: a repeated request is refused even if the
@@ -258,9 +286,4 @@ enum Parent {
     Head,
     /// The snapshot starts a new table, which replaces the one of the head.
     None,
-}
-
-fn now_ms() -> i64 {
-    let since_epoch = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    since_epoch.as_millis() as i64
 }

@@ -21,7 +21,7 @@ impl Draft {
             store: store.clone(),
             version,
             // Programs that read JSON numbers as doubles keep every digit of such an id.
-            snapshot_id: (u64::from_le_bytes(crate::random_bytes()) >> 12) as i64 + 1,
+            snapshot_id: (u64::from_le_bytes(ottla_platform::random_bytes()) >> 12) as i64 + 1,
             written: Vec::new(),
         }
     }

@@ -4,7 +4,7 @@
 //! difference between two cuts into data files and position deletes. The crate in `rows` has the
 //! columns and the Parquet files.
 
-#![cfg_attr(test, allow(clippy::unwrap_used))]
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
 mod avro;
 pub mod catalog;
@@ -12,6 +12,7 @@ mod committer;
 mod draft;
 mod files;
 mod key_index;
+mod losses;
 mod manifest;
 mod marker;
 mod merging;
@@ -26,19 +27,15 @@ mod tracker;
 pub mod verify;
 
 use ottla_client::error::{Error, ErrorKind, Reason};
-use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use ottla_platform::random_bytes;
 
 pub use committer::Committer;
+pub use losses::Gap;
 pub use metadata::Metadata;
 pub use position::Position;
 pub use properties::{Definition, Properties};
 pub use store::{Head, Part, TableStore, Tables};
 pub use table::Source;
-
-fn random_bytes<const N: usize>() -> [u8; N] {
-    StdRng::from_os_rng().random()
-}
 
 fn random_uuid() -> uuid::Uuid {
     uuid::Builder::from_random_bytes(random_bytes()).into_uuid()
@@ -46,7 +43,9 @@ fn random_uuid() -> uuid::Uuid {
 
 fn damaged(location: &str, why: impl ToString) -> Error {
     let what = format!("{location} cannot be read");
-    Error::new(Reason::TableDamaged, ErrorKind::Corrupt, what).why(why.to_string())
+    Error::new(Reason::TableDamaged, ErrorKind::Corrupt, what)
+        .why(why.to_string())
+        .hint("put the files back, or move the topic's folder away to start a new table")
 }
 
 fn unconvertible(error: ottla_rows::Error) -> Error {

@@ -11,6 +11,7 @@ use ottla_rows::{Columns, Options};
 use ottla_state::query::{decode, encode};
 
 use crate::damaged;
+use crate::losses::Gap;
 use crate::metadata::Metadata;
 use crate::position::Position;
 
@@ -60,7 +61,7 @@ pub struct Properties {
     pub(crate) columns_since: i64,
     pub position: Position,
     /// The partitions and offsets at which a log table may lack records.
-    pub missing: Vec<(i32, Range<i64>)>,
+    pub missing: Vec<Gap>,
     /// The last version whose commit followed a truncation of the log, or 0.
     pub(crate) truncated: i64,
     /// A partition whose log was lost. It stops a log table, which has the only copy.
@@ -117,7 +118,7 @@ impl Properties {
     pub(crate) fn note_missing(&mut self, partition: i32, offsets: Range<i64>) {
         let is_full = self.missing.len() >= MISSING_MAX;
         match self.missing.iter_mut().rfind(|one| one.0 == partition) {
-            Some((_, last)) if is_full || last.end == offsets.start => {
+            Some((_, last)) if is_full || (last.start..=last.end).contains(&offsets.start) => {
                 *last = last.start.min(offsets.start)..last.end.max(offsets.end);
             }
             _ => self.missing.push((partition, offsets)),

@@ -11,7 +11,8 @@ use bytes::Bytes;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_protocol::batch::checksum;
 use ottla_protocol::types::TopicId;
-use ottla_store::{Store, StoreError};
+use ottla_store::{Store, StoreError, Threads};
+use uuid::Uuid;
 
 use crate::metadata::{Metadata, VERSIONS_KEPT};
 use crate::{damaged, random_uuid};
@@ -19,6 +20,8 @@ use crate::{damaged, random_uuid};
 /// The largest file that is read. The writer's files are much smaller.
 const FILE_BYTES_MAX: u64 = 1 << 30;
 const HINT: &str = "metadata/version-hint.text";
+/// It is named like a file of version 0, so every sweep deletes it.
+const PROGRESS: &str = "manifests/0000000000-00000000-0000-0000-0000-000000000000.progress";
 
 /// One of the two Iceberg tables of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +48,7 @@ pub struct Tables {
     pub(crate) location: Arc<str>,
     /// The size at which a new data file is started. A file is built in memory.
     pub(crate) file_bytes: usize,
+    on_request: Option<Arc<dyn Fn() + Send + Sync>>,
 }
 
 impl Tables {
@@ -72,12 +76,29 @@ impl Tables {
             store,
             location,
             file_bytes: crate::merging::FILE_BYTES,
+            on_request: None,
         }
     }
 
     #[must_use]
     pub fn with_file_bytes(self, file_bytes: usize) -> Tables {
         Tables { file_bytes, ..self }
+    }
+
+    /// Returns a clone with [a session](Store::session) of its own.
+    pub(crate) fn session(&self, name: &str) -> Tables {
+        Tables {
+            store: self.store.session(name, Threads::default()),
+            ..self.clone()
+        }
+    }
+
+    /// Returns a clone that calls `on_request` before each request for a file of a table.
+    pub(crate) fn watched_by(&self, on_request: impl Fn() + Send + Sync + 'static) -> Tables {
+        Tables {
+            on_request: Some(Arc::new(on_request)),
+            ..self.clone()
+        }
     }
 
     pub fn of(&self, topic: &str, id: TopicId) -> TableStore {
@@ -104,7 +125,21 @@ pub struct Head {
     pub metadata: Metadata,
 }
 
+/// Identifies a version. A table that replaces another one uses its numbers again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct HeadId {
+    pub(crate) version: i64,
+    table: Uuid,
+}
+
 impl Head {
+    pub(crate) fn id(&self) -> HeadId {
+        HeadId {
+            version: self.version,
+            table: self.metadata.table_uuid,
+        }
+    }
+
     /// Returns the location of a table's metadata file, and its content.
     pub fn table(&self, part: Part) -> (String, Metadata) {
         let metadata = match part {
@@ -151,11 +186,10 @@ impl TableStore {
     }
 
     /// Returns whether the store has this version of this table, and not of one that replaced it.
-    pub(crate) fn has(&self, head: &Head) -> Outcome<bool> {
+    pub(crate) fn has(&self, head: HeadId) -> Outcome<bool> {
         // The id is at the beginning of the file.
         let start = self.read_range(Part::Rows, &metadata_path(head.version), 0..128)?;
-        let id = head.metadata.table_uuid.to_string();
-        Ok(String::from_utf8_lossy(&start).contains(&id))
+        Ok(String::from_utf8_lossy(&start).contains(&head.table.to_string()))
     }
 
     /// Fails if a table without a version has had one. A new table would delete its files.
@@ -164,8 +198,7 @@ impl TableStore {
         for part in Part::ALL {
             let has_hint = self.objects().get(&self.path(part, HINT), 1)?.is_some();
             if has_hint || self.list(part, "data")?.iter().any(is_later) {
-                let why = "the table's versions are missing, but other files of it exist; put them \
-                           back, or move the topic's folder away to start a new table";
+                let why = "the table's versions are missing, but other files of it exist";
                 return Err(self.damaged(Part::Rows, "metadata", why));
             }
         }
@@ -181,7 +214,30 @@ impl TableStore {
         }
         let what = format!("the table in {actual} was written for the location {named}");
         Err(Error::new(Reason::TableConflict, ErrorKind::Conflict, what)
-            .why("Iceberg's paths are absolute, so ottla.table.url must not differ or change"))
+            .why("Iceberg's paths are absolute")
+            .hint("set ottla.table.url on every broker as it was"))
+    }
+
+    /// Returns the error of a log table that has stopped for good.
+    pub(crate) fn stopped(&self, partition: i32) -> Error {
+        let what = format!(
+            "partition {partition} has lost its log or a compacted part of it, so the table has \
+             stopped"
+        );
+        let folder = self.folder_location();
+        Error::new(Reason::TableConflict, ErrorKind::Conflict, what)
+            .why("it has the only copy of those records, and their offsets are used again")
+            .hint(format!("move {folder} away to start a new table"))
+    }
+
+    /// Shows the other brokers that a long commit is not hanging.
+    pub(crate) fn show_progress(&self) -> Outcome {
+        self.write(Part::Rows, PROGRESS, random_uuid().to_string().into())
+    }
+
+    /// Returns bytes that change with each call of [`TableStore::show_progress`].
+    pub(crate) fn progress(&self) -> Outcome<Option<Bytes>> {
+        Ok(self.objects().get(&self.path(Part::Rows, PROGRESS), 64)?)
     }
 
     /// Commits a version. Returns false if another committer was first. After an error, the
@@ -260,6 +316,9 @@ impl TableStore {
     }
 
     fn objects(&self) -> &Store {
+        if let Some(on_request) = &self.tables.on_request {
+            on_request();
+        }
         &self.tables.store
     }
 
@@ -286,7 +345,7 @@ pub(crate) fn new_data_path(version: i64, file: &[u8]) -> String {
 /// Returns the version for which a file was written, or `None` if the name is not one of ours.
 pub(crate) fn version_of(name: &str) -> Option<i64> {
     let (version, rest) = name.split_once('-')?;
-    uuid::Uuid::try_parse(rest.split_once('.')?.0).ok()?;
+    Uuid::try_parse(rest.split_once('.')?.0).ok()?;
     version.parse().ok().filter(|_| version.len() == 10)
 }
 

@@ -14,11 +14,18 @@ use crate::store::{Part, TableStore, relative, version_of};
 
 const FOLDERS: [&str; 2] = ["data", "manifests"];
 
-/// Sweeps, after checking that the newest snapshot has all its files.
-pub(crate) fn sweep(store: &TableStore, snapshots: &[Snapshot]) -> Outcome {
+/// Sweeps, after checking that the newest snapshot has all its files. It keeps the files of
+/// `in_catalog` and of all later snapshots, even if they have expired.
+pub(crate) fn sweep(
+    store: &TableStore,
+    snapshots: &[Snapshot],
+    in_catalog: Option<&Snapshot>,
+) -> Outcome {
     let Some((oldest, newest)) = snapshots.first().zip(snapshots.last()) else {
         return Ok(());
     };
+    let expired = in_catalog.filter(|it| it.sequence_number < oldest.sequence_number);
+    let last_swept = expired.unwrap_or(oldest).sequence_number;
     for part in Part::ALL {
         let mut stored = BTreeSet::new();
         for folder in FOLDERS {
@@ -32,9 +39,12 @@ pub(crate) fn sweep(store: &TableStore, snapshots: &[Snapshot]) -> Outcome {
         if snapshots.len() > 1 {
             used = paths(store, part, oldest)?;
         }
+        if let Some(expired) = expired {
+            used.extend(paths(store, part, expired)?);
+        }
         for path in stored.difference(&used) {
             let version = path.split_once('/').and_then(|(_, name)| version_of(name));
-            if version.is_some_and(|it| it <= oldest.sequence_number) {
+            if version.is_some_and(|it| it <= last_swept) {
                 store.delete(part, path)?;
             }
         }

@@ -117,7 +117,7 @@ impl Followed {
             position: Position::default(),
             values: Vec::new(),
             index: KeyIndex::new(folder),
-            hasher: SipHasher13::new_with_key(&crate::random_bytes()),
+            hasher: SipHasher13::new_with_key(&ottla_platform::random_bytes()),
         }
     }
 

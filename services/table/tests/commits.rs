@@ -95,6 +95,11 @@ impl World {
     }
 
     fn commit(&self, committer: &mut Committer, retention: Duration) -> Outcome {
+        self.commit_without_sweep(committer, retention)?;
+        committer.sweep(retention, None)
+    }
+
+    fn commit_without_sweep(&self, committer: &mut Committer, retention: Duration) -> Outcome {
         let definition = Definition {
             kind: self.kind.to_owned(),
             format: "raw".to_owned(),
@@ -104,8 +109,7 @@ impl World {
             brokers: &mut Remote::new(&mut cluster),
             schemas: &mut NoSchemas,
         };
-        committer.commit(&mut source, &definition, retention)?;
-        committer.sweep(retention)
+        committer.commit(&mut source, &definition, retention)
     }
 
     /// Produces a few values, tombstones and records without a key.
@@ -285,4 +289,27 @@ fn a_committer_notices_that_another_table_has_the_version_that_it_knows() -> Res
     world.change()?;
     world.commit(&mut committer, FOREVER)?;
     world.check()
+}
+
+#[test]
+fn a_sweep_keeps_the_files_of_expired_snapshots_until_the_catalog_has_dropped_them() -> Result<()> {
+    let (world, _broker, _folder) = World::start("state")?;
+    let mut committer = world.healthy()?;
+    for _ in 0..12 {
+        world.change()?;
+        world.commit(&mut committer, FOREVER)?;
+    }
+    let all = reader::snapshots(world.export()?)?;
+    let in_catalog = committer.head().unwrap().metadata.snapshots[3].clone();
+    ottla_testkit::wait::eventually(|| {
+        world.commit_without_sweep(&mut committer, Duration::ZERO)?;
+        ensure!(committer.head().unwrap().metadata.snapshots.len() == 1);
+        Ok(())
+    })?;
+    committer.sweep(Duration::ZERO, Some(&in_catalog))?;
+    world.export()?;
+    for (at, snapshot) in all.iter().enumerate() {
+        ensure!(reader::rows(snapshot).is_ok() == (at >= 3), "{at}");
+    }
+    world.check_nothing_leaks()
 }

@@ -1,5 +1,5 @@
 //! The integration tests of this crate, as one binary. Each file of this folder is a module.
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 mod commits;
 mod operation;

@@ -1,6 +1,6 @@
 //! Finds the schema of a key or a value, and decodes it.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -87,7 +87,7 @@ pub(crate) struct Decoder<'a> {
     /// The readers and the unknown ids, for each [`Part`].
     readers: [HashMap<SchemaId, Reader>; 2],
     unknown: [HashSet<SchemaId>; 2],
-    for_keys: HashMap<i32, bool>,
+    for_keys: BTreeMap<i32, bool>,
     connect: ConnectReader,
 }
 
@@ -98,7 +98,7 @@ impl<'a> Decoder<'a> {
             options,
             readers: Default::default(),
             unknown: Default::default(),
-            for_keys: HashMap::new(),
+            for_keys: BTreeMap::new(),
             connect: ConnectReader::default(),
         }
     }

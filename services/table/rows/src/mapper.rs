@@ -77,6 +77,7 @@ impl<'a> Mapper<'a> {
             columns,
             options,
             decoder: Decoder::new(options, schemas),
+            #[expect(clippy::disallowed_methods, reason = "the map is never iterated")]
             plans: HashMap::new(),
             errors: (of_errors, plan),
             values: Values::default(),

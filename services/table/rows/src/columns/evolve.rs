@@ -2,7 +2,7 @@
 //! is ever removed or renamed.
 
 use std::cmp::Reverse;
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 
 use ottla_schema::typed::{Identity, Member, Primitive, Shape};
 
@@ -81,7 +81,7 @@ impl Fields {
     /// Returns the id of the column that each member is linked to. No two members share a column.
     pub(crate) fn resolve(&self, members: &[Member]) -> Vec<Option<i32>> {
         let mut ids = vec![None; members.len()];
-        let mut taken = HashSet::new();
+        let mut taken = BTreeSet::new();
         // A renamed field keeps its column even if a new field has taken over its old name, and
         // even if its alias is gone. The link of its new name follows that of the old one.
         let first_link = |member: &Member| self.links.iter().position(|it| it.0 == member.identity);
@@ -156,8 +156,7 @@ impl Fields {
         let letters = letters.map(|c| if c.is_alphanumeric() { c } else { '_' });
         let wanted = Some(String::from_iter(letters)).filter(|name| !name.is_empty());
         let wanted = wanted.unwrap_or_else(|| "_".to_owned());
-        let mut taken =
-            HashSet::<_>::from_iter(self.columns.iter().map(|it| it.name.to_lowercase()));
+        let mut taken = BTreeSet::from_iter(self.columns.iter().map(|it| it.name.to_lowercase()));
         if is_root && !matches!(member.identity, Identity::Added(_)) {
             taken.extend(RESERVED.map(str::to_owned));
         }

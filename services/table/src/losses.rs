@@ -1,0 +1,173 @@
+//! Decides which gaps in a topic's log are losses of its log table.
+//!
+//! A gap is a loss if the topic had the records while it had the table. A state table has no
+//! losses: it mirrors the records that the log has, and is rebuilt from them after a gap.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use ottla_client::cluster::Cluster;
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_protocol::mirror::MIRROR_OF;
+use ottla_state::Brokers;
+use ottla_state::cluster::{self, HistoryError, PastCluster, When};
+use ottla_state::query::Bounds;
+use ottla_state::topic::ResolvedCut;
+
+/// A partition, and offsets at which records may have been removed.
+pub type Gap = (i32, Range<i64>);
+
+/// Tells whether the topic was waiting for its first log table at a time, in milliseconds.
+pub(crate) type History = Box<dyn Fn(i64) -> Outcome<bool> + Send>;
+
+/// The present bounds of a topic's logs, by partition.
+pub(crate) struct Logs(Vec<Bounds>);
+
+impl Logs {
+    /// `cut` only names the topic.
+    pub(crate) fn of(brokers: &mut dyn Brokers, cut: &ResolvedCut) -> Outcome<Logs> {
+        let positions = cut.positions(brokers, &cut.offsets().0)?;
+        Ok(Logs(positions.iter().map(|it| it.bounds).collect()))
+    }
+
+    /// Returns whether a gap after a table's position is a loss. A link also copies the gaps of its
+    /// source, and the copy has never had those records.
+    pub(crate) fn is_loss(&self, gap: &Gap) -> bool {
+        let (partition, offsets) = gap;
+        let log = &self.0[*partition as usize];
+        // A copy takes the time of a removal from its source, unless it keeps expired records.
+        let is_older = log.window_ms.is_some() && log.window_ms < log.created_ms;
+        !(log.is_mirror && (is_older || log.keeps_expired && offsets.start == 0))
+    }
+
+    /// Returns the losses of a table that needs the records from these offsets on.
+    pub(crate) fn losses_from(&self, needed: &[i64]) -> Vec<Gap> {
+        let gaps = (0..).zip(&self.0).map(|(partition, log)| {
+            let first = needed.get(partition as usize).copied().unwrap_or(0);
+            (partition, first..log.log_start.max(log.compacted_to))
+        });
+        Vec::from_iter(gaps.filter(|gap| !gap.1.is_empty() && self.is_loss(gap)))
+    }
+
+    /// Returns the losses before a table's first commit. No position shows where such a gap begins,
+    /// so it counts from offset 0 if the log's last removal took place while the table was awaited.
+    pub(crate) fn losses_before_first_commit(&self, history: &History) -> Outcome<Vec<Gap>> {
+        let removed_ms = |gap: &Gap| self.0[gap.0 as usize].window_ms;
+        let mut gaps = self.losses_from(&[]);
+        let times = BTreeSet::from_iter(gaps.iter().filter_map(removed_ms));
+        // Each question replays the metadata log. The answer for the latest time is usually no.
+        let mut since_ms = i64::MAX;
+        for time_ms in times.into_iter().rev() {
+            if !history(time_ms)? {
+                break;
+            }
+            since_ms = time_ms;
+        }
+        gaps.retain(|gap| removed_ms(gap) >= Some(since_ms));
+        Ok(gaps)
+    }
+}
+
+/// Returns the cluster's metadata at a time, or `None` if its history does not go back that far.
+pub(crate) fn cluster_at(connected: &mut Cluster, time_ms: i64) -> Outcome<Option<PastCluster>> {
+    // The time comes from the clock of another broker.
+    let when = When::TimeMs(time_ms.min(ottla_platform::wall_ms()));
+    let why = match cluster::answered(&connected.any(|_| cluster::query(when))?)? {
+        Ok(past) => return Ok(Some(past)),
+        Err(HistoryError::Forgotten { .. }) => return Ok(None),
+        Err(HistoryError::Future { .. }) => "the clock was set back".to_owned(),
+        Err(HistoryError::Failed(why)) => why,
+    };
+    let what = "the history of the topic's settings cannot be read";
+    Err(Error::new(Reason::StateUnavailable, ErrorKind::Unavailable, what).why(why))
+}
+
+/// Returns whether a topic then had a log table in the store that has this marker.
+pub(crate) fn had_log_table(past: &PastCluster, topic: &str, marker: Option<&str>) -> bool {
+    let value = |kind: &str, name: &str, key: &str| {
+        let mut all = past.resources.iter();
+        let found = all.find(|it| it.kind == kind && it.name == name)?;
+        found.configs.get(key)?.as_deref()
+    };
+    value("topic", topic, "ottla.table") == Some("log")
+        && !value("topic", topic, MIRROR_OF).is_some_and(|it| it.starts_with("restore:"))
+        && value("broker", "all", "ottla.table.id").is_none_or(|id| Some(id) == marker)
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_state::cluster::Resource;
+
+    use super::*;
+
+    fn removed(log_start: i64, window_ms: i64) -> Bounds {
+        Bounds {
+            log_start,
+            window_ms: Some(window_ms),
+            created_ms: Some(100),
+            ..Bounds::default()
+        }
+    }
+
+    #[test]
+    fn a_gap_ends_where_the_log_has_all_records_again() {
+        let compacted = Bounds {
+            compacted_to: 9,
+            ..removed(2, 200)
+        };
+        let logs = Logs(vec![removed(5, 200), compacted, removed(3, 200)]);
+        assert_eq!(logs.losses_from(&[5, 4]), [(1, 4..9), (2, 0..3)]);
+    }
+
+    #[test]
+    fn a_copy_has_not_lost_what_its_source_removed_before_the_copy_existed() {
+        let copy = |window_ms| Bounds {
+            is_mirror: true,
+            ..removed(5, window_ms)
+        };
+        let logs = Logs(vec![copy(99), copy(101), removed(5, 99)]);
+        assert_eq!(logs.losses_from(&[]), [(1, 0..5), (2, 0..5)]);
+    }
+
+    #[test]
+    fn before_the_first_commit_only_a_removal_after_the_table_was_set_is_a_loss() {
+        let logs = Logs(vec![removed(5, 300), removed(7, 150), Bounds::default()]);
+        let losses = |set_ms: i64| {
+            let history: History = Box::new(move |time_ms| Ok(time_ms >= set_ms));
+            logs.losses_before_first_commit(&history).unwrap()
+        };
+        assert_eq!(losses(100), [(0, 0..5), (1, 0..7)]);
+        assert_eq!(losses(200), [(0, 0..5)]);
+        assert_eq!(losses(400), []);
+    }
+
+    #[test]
+    fn a_restore_and_the_tables_of_another_store_do_not_count_as_the_table() {
+        let had = |topic: &[(&str, &str)], cluster: &[(&str, &str)]| {
+            let resource = |kind: &str, name: &str, keys: &[(&str, &str)]| Resource {
+                kind: kind.to_owned(),
+                name: name.to_owned(),
+                partitions: None,
+                replicas: None,
+                configs: keys
+                    .iter()
+                    .map(|it| (it.0.to_owned(), Some(it.1.to_owned())))
+                    .collect(),
+            };
+            let resources = vec![
+                resource("topic", "t", topic),
+                resource("broker", "all", cluster),
+            ];
+            let past = PastCluster {
+                time_ms: 0,
+                resources,
+            };
+            had_log_table(&past, "t", Some("ours"))
+        };
+        let log = ("ottla.table", "log");
+        assert!(had(&[log], &[]) && had(&[log], &[("ottla.table.id", "ours")]));
+        assert!(!had(&[], &[]) && !had(&[("ottla.table", "state")], &[]));
+        assert!(!had(&[log], &[("ottla.table.id", "earlier")]));
+        assert!(!had(&[log, (MIRROR_OF, "restore:x")], &[]));
+    }
+}

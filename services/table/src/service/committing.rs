@@ -1,0 +1,149 @@
+//! The job that commits one topic's tables, and deletes the files of their expired snapshots.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use ottla_client::error::Outcome;
+use ottla_client::state::Remote;
+use ottla_platform::{elapsed, now};
+use ottla_service::{Context, Failure, Job, JobHandle, Next};
+use parking_lot::Mutex;
+
+use super::publishing::Publisher;
+use super::status::{PROGRESS_INTERVAL, Status};
+use super::{Shared, Topic, failure};
+use crate::committer::Committer;
+use crate::losses::{cluster_at, had_log_table};
+use crate::store::TableStore;
+use crate::table::Source;
+
+pub(super) struct Committing {
+    shared: Arc<Shared>,
+    progress: Arc<Progress>,
+    committer: Option<Committer>,
+    publisher: Option<Publisher>,
+}
+
+/// Tells this broker, and through the store the others, that a commit is not hanging.
+struct Progress {
+    status: Arc<Mutex<Status>>,
+    store: TableStore,
+    show_at: Mutex<Option<Instant>>,
+}
+
+impl Progress {
+    fn note(&self) {
+        let now = now();
+        self.status.lock().awaited_since = now;
+        let mut show_at = self.show_at.lock();
+        if show_at.is_some_and(|at| at <= now) {
+            *show_at = Some(now + PROGRESS_INTERVAL);
+            drop(show_at);
+            let _is_shown_again_later = self.store.show_progress();
+        }
+    }
+}
+
+impl Committing {
+    pub(super) fn start(
+        shared: &Arc<Shared>,
+        status: &Arc<Mutex<Status>>,
+        topic: &Topic,
+    ) -> JobHandle {
+        let job = Committing {
+            shared: Arc::clone(shared),
+            progress: Arc::new(Progress {
+                status: Arc::clone(status),
+                store: shared.tables.of(&topic.name, topic.id),
+                show_at: Mutex::default(),
+            }),
+            committer: None,
+            publisher: Publisher::start(shared, topic),
+        };
+        let reporter = shared.reporter("committing the table", &topic.name);
+        shared.commits.start(reporter, job)
+    }
+
+    fn new_committer(&self, topic: &Topic) -> Committer {
+        let progress = Arc::clone(&self.progress);
+        let tables = self.shared.tables.watched_by(move || progress.note());
+        let committer = Committer::new(&tables, &topic.name, topic.id, &self.shared.host.scratch());
+        let shared = Arc::clone(&self.shared);
+        let Topic { name, id, .. } = topic.clone();
+        committer.with_history(Box::new(move |time_ms| {
+            if shared.had_log_table.lock().contains(&id) {
+                return Ok(false);
+            }
+            let past = cluster_at(&mut shared.host.connect()?, time_ms)?;
+            let marker = shared.host.marker();
+            Ok(past.is_some_and(|past| had_log_table(&past, &name, marker.as_deref())))
+        }))
+    }
+
+    fn commit(&mut self, topic: &Topic, context: &Context) -> Outcome {
+        let shared = &self.shared;
+        let mut cluster = shared.host.connect()?;
+        let marker = match shared.host.marker() {
+            Some(marker) => marker,
+            None => {
+                shared.tables.mark(&shared.new_marker, &mut cluster)?;
+                shared.new_marker.clone()
+            }
+        };
+        shared.tables.check_marker(&marker)?;
+        let known = self.committer.take();
+        let mut committer = known.unwrap_or_else(|| self.new_committer(topic));
+        let mut last = None;
+        // A query that waits for a broker repeats its numbers.
+        let watcher = |done: u64, total: u64| {
+            if last.replace((done, total)) != Some((done, total)) {
+                self.progress.note();
+            }
+            !context.is_stopped()
+        };
+        let committed = committer.commit(
+            &mut Source {
+                brokers: &mut Remote::new(&mut cluster)
+                    .within(4 * shared.tables.file_bytes)
+                    .watched_by(watcher),
+                schemas: &mut *shared.host.schemas(&topic.name),
+            },
+            &topic.definition,
+            topic.retention,
+        );
+        if let Some(head) = committer.head() {
+            // An error drops the committer, because the real store may not have its head.
+            shared.accept(&self.progress.status, &marker, head)?;
+            if let Some(publisher) = &mut self.publisher {
+                publisher.offer(head);
+            }
+        }
+        let committer = self.committer.insert(committer);
+        committed?;
+        let Some(publisher) = &self.publisher else {
+            return committer.sweep(topic.retention, None);
+        };
+        match committer.head().and_then(|it| publisher.oldest_of(it)) {
+            Some(in_catalog) => committer.sweep(topic.retention, Some(&in_catalog)),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Job for Committing {
+    fn step(&mut self, context: &Context) -> Result<Next, Failure> {
+        let began = now();
+        let mut status = self.progress.status.lock();
+        status.commits += 1;
+        status.awaited_since = began;
+        let topic = status.topic.clone();
+        drop(status);
+        *self.progress.show_at.lock() = topic.shows_progress.then(|| began + PROGRESS_INTERVAL);
+        let outcome = self.commit(&topic, context);
+        self.progress.status.lock().commits -= 1;
+        outcome.map_err(failure)?;
+        Ok(Next::Succeeded(
+            topic.interval.saturating_sub(elapsed(began)),
+        ))
+    }
+}
