@@ -7,8 +7,8 @@ use ottla_client::state::Remote;
 use ottla_protocol::types::TopicId;
 use ottla_state::time_text;
 use ottla_table::metadata::{Snapshot, summary};
-use ottla_table::verify::{Report, verify};
-use ottla_table::{Head, Part, Properties, Source, TableStore, Tables};
+use ottla_table::verify::{Report, Verdict, verify};
+use ottla_table::{Gap, Head, Part, Properties, Source, TableStore, Tables};
 
 use super::backup::store_options;
 use super::produce::counted;
@@ -55,8 +55,10 @@ pub(crate) fn run(command: &TableCommand, client: &ClientArgs) -> Outcome {
     match command {
         TableCommand::Describe(args) => {
             let (store, head) = args.open(&mut cluster)?;
-            describe(&store, &head)?.print(client.output);
-            report_losses(&head)
+            let properties = Properties::of(&head.metadata)?;
+            describe(&store, &head, &properties).print(client.output);
+            list_missed(&properties.missing);
+            check_not_stopped(&properties)
         }
         TableCommand::Snapshots(args) => {
             snapshots(&args.open(&mut cluster)?.1).print(client.output);
@@ -90,10 +92,14 @@ impl TableArgs {
 }
 
 fn url_of(cluster: &mut Cluster) -> Outcome<String> {
-    let broker = cluster.broker_ids()?.first().copied().unwrap_or_default();
-    let url = cluster.broker_config(broker, "ottla.table.url")?;
+    // A broker without the key leaves its tables to the others.
+    let mut brokers = cluster.broker_ids()?.into_iter();
+    let url = brokers.find_map(|broker| {
+        let url = cluster.broker_config(broker, "ottla.table.url");
+        url.map(|url| url.filter(|url| !url.is_empty())).transpose()
+    });
     let fault = |what: String| Fault::new(Reason::NoTable.id(), Exit::Usage, what);
-    match url.unwrap_or_default() {
+    match url.transpose()?.unwrap_or_default() {
         url if url.is_empty() => Err(fault("the cluster reports no ottla.table.url".to_owned())
             .hint("set it on the brokers; if you may not read their configuration, use --url")),
         url if url.starts_with("s3:") => Err(fault(format!("the tables are in a bucket: {url:?}"))
@@ -107,9 +113,13 @@ fn number(snapshot: &Snapshot, key: &str) -> Option<u64> {
     snapshot.get(key).parse().ok()
 }
 
-fn describe(store: &TableStore, head: &Head) -> Outcome<Table> {
-    let definition = Properties::of(&head.metadata)?.definition;
-    Ok(table! {
+fn offset_count(missed: &[Gap]) -> i64 {
+    missed.iter().map(|(_, gap)| gap.end - gap.start).sum()
+}
+
+fn describe(store: &TableStore, head: &Head, properties: &Properties) -> Table {
+    let definition = &properties.definition;
+    table! {
         for snapshot in head.metadata.current().iter();
         "kind" => definition.kind,
         "format" => definition.format,
@@ -120,7 +130,8 @@ fn describe(store: &TableStore, head: &Head) -> Outcome<Table> {
         "files" => number(snapshot, summary::DATA_FILES),
         "size_bytes" => number(snapshot, summary::SIZE_BYTES),
         "location" => store.location(Part::Rows),
-    })
+        "missed" => offset_count(&properties.missing),
+    }
 }
 
 fn snapshots(head: &Head) -> Table {
@@ -135,8 +146,7 @@ fn snapshots(head: &Head) -> Table {
     }
 }
 
-fn report_losses(head: &Head) -> Outcome {
-    let properties = Properties::of(&head.metadata)?;
+fn check_not_stopped(properties: &Properties) -> Outcome {
     if let Some(partition) = properties.lost {
         let what = format!("the table has stopped, because partition {partition} lost records");
         return Err(
@@ -144,7 +154,11 @@ fn report_losses(head: &Head) -> Outcome {
                 .hint("the table can still be read; move its folder away to start a new one"),
         );
     }
-    for (partition, offsets) in properties.missing {
+    Ok(())
+}
+
+fn list_missed(missed: &[Gap]) {
+    for (partition, offsets) in missed {
         notice!(
             "the table may lack records of partition {partition} from offset {} to {}: the topic \
              lost them before they were committed",
@@ -152,7 +166,6 @@ fn report_losses(head: &Head) -> Outcome {
             offsets.end - 1
         );
     }
-    Ok(())
 }
 
 fn run_verify(args: &VerifyArgs, cluster: &mut Cluster, client: &ClientArgs) -> Outcome {
@@ -169,7 +182,7 @@ fn run_verify(args: &VerifyArgs, cluster: &mut Cluster, client: &ClientArgs) -> 
         return Err(Fault::new(Reason::NoTable.id(), Exit::NotFound, what)
             .hint("`ottla table snapshots TOPIC` lists those that have not expired"));
     };
-    report_losses(&head)?;
+    check_not_stopped(&Properties::of(&head.metadata)?)?;
     let meter = Meter::new();
     let watcher = |done, total| {
         meter.show("verifying", done, total);
@@ -194,10 +207,17 @@ fn run_verify(args: &VerifyArgs, cluster: &mut Cluster, client: &ClientArgs) -> 
             record.offset
         );
     }
+    list_missed(&report.missed);
     if report.differences > 0 {
         let count = counted(report.differences, "record");
         let what = format!("the table differs from \"{topic}\" in {count}");
         return Err(Fault::new("E2114", Exit::Unhealthy, what));
+    }
+    if !report.missed.is_empty() {
+        let what = format!("the table has missed records of \"{topic}\"");
+        return Err(Fault::new("E2115", Exit::Unhealthy, what)
+            .why("a trim or a nearly full disk removes records without waiting for the table")
+            .hint("the table goes on, and its other rows can be used"));
     }
     if report.not_compared > 0 && client.output == OutputFormat::Table {
         let count = counted(report.not_compared, "row");
@@ -211,15 +231,17 @@ fn verdict(snapshot: &Snapshot, report: &Report) -> Table {
         for report in [report];
         "snapshot" => snapshot.snapshot_id,
         "at" => snapshot.get(summary::AT),
-        "verdict" => match (report.differences, report.not_compared) {
-            (0, 0) => "equal",
-            (0, _) if report.rows + report.errors == 0 => "nothing compared",
-            (0, _) => "equal where compared",
-            _ => "different",
+        "verdict" => match report.verdict() {
+            Verdict::Equal => "equal",
+            Verdict::EqualWhereCompared => "equal where compared",
+            Verdict::NothingCompared => "nothing compared",
+            Verdict::MissedRecords => "missed records",
+            Verdict::Different => "different",
         },
         "rows" => report.rows,
         "errors" => report.errors,
         "not_compared" => report.not_compared,
         "differences" => report.differences,
+        "missed" => offset_count(&report.missed),
     }
 }

@@ -1,7 +1,8 @@
 //! Compares a snapshot of a topic's tables with the topic.
 //!
 //! The brokers rebuild the state at the snapshot's cut, without anything that the committer keeps.
-//! Every row is read from its Parquet file, and compared with what its record converts to.
+//! Every row is read from its Parquet file, and compared with what its record converts to. Records
+//! that a log table has missed are in neither, so they are reported apart from the differences.
 
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_rows::{self as rows, Checker};
@@ -9,6 +10,7 @@ use ottla_state::topic::{Pages, RecordPosition, ResolvedCut};
 use ottla_state::{At, Brokers, Cut, Offsets, StateError};
 
 use crate::files::{Data, Files};
+use crate::losses::{Gap, Logs};
 use crate::metadata::{Snapshot, summary};
 use crate::properties::Properties;
 use crate::store::{Head, Part, TableStore, relative};
@@ -27,9 +29,30 @@ pub struct Report {
     pub differences: u64,
     /// The first differences.
     pub listed: Vec<(RecordPosition, &'static str)>,
+    /// The offsets at which a log table may lack records, because the topic removed them first.
+    pub missed: Vec<Gap>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    Equal,
+    EqualWhereCompared,
+    NothingCompared,
+    MissedRecords,
+    Different,
 }
 
 impl Report {
+    pub fn verdict(&self) -> Verdict {
+        match self.not_compared {
+            _ if self.differences > 0 => Verdict::Different,
+            _ if !self.missed.is_empty() => Verdict::MissedRecords,
+            0 => Verdict::Equal,
+            _ if self.rows + self.errors == 0 => Verdict::NothingCompared,
+            _ => Verdict::EqualWhereCompared,
+        }
+    }
+
     fn differs(&mut self, partition: i32, offset: i64, how: &'static str) {
         self.differences += 1;
         if self.listed.len() < LISTED_MAX {
@@ -51,6 +74,7 @@ struct Comparison<'a> {
     report: Report,
 }
 
+/// Fails for a table that has stopped for good, whose offsets the topic has used again.
 pub fn verify(
     store: &TableStore,
     head: &Head,
@@ -59,6 +83,9 @@ pub fn verify(
     source: &mut Source<'_>,
 ) -> Outcome<Report> {
     let properties = Properties::of(&head.metadata)?;
+    if let Some(partition) = properties.lost {
+        return Err(store.stopped(partition));
+    }
     let is_log = properties.definition.is_log();
     let brokers = &mut *source.brokers;
     let unreadable = |why| damaged(&head.metadata.location, why);
@@ -105,6 +132,17 @@ pub fn verify(
         }
     }
     comparison.find_missing(&starts)?;
+    if is_log {
+        // The logs are asked first, so a commit in between is not taken for a loss.
+        let logs = Logs::of(comparison.brokers, &comparison.cut)?;
+        let newest = store.head()?;
+        let mut newest = Properties::of(&newest.as_ref().unwrap_or(head).metadata)?;
+        // The next commit will store these losses.
+        for (partition, offsets) in logs.losses_from(&newest.position.resume()) {
+            newest.note_missing(partition, offsets);
+        }
+        comparison.report.missed = newest.missing;
+    }
     Ok(comparison.report)
 }
 

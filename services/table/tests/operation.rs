@@ -24,6 +24,10 @@ struct Node {
 
 impl Node {
     fn start(configs: &[(&str, &str)]) -> Result<Node> {
+        Node::start_with(configs, |settings| settings)
+    }
+
+    fn start_with(configs: &[(&str, &str)], more: impl Fn(Settings) -> Settings) -> Result<Node> {
         let folder = tempfile::tempdir()?;
         let settings = with_tier(
             Settings::new(folder.path())?,
@@ -31,7 +35,7 @@ impl Node {
         )
         .with("ottla.archive.topics.exclude", ".*")
         .with("ottla.table.url", folder.path().join("tables").display());
-        let broker = Broker::start(settings)?;
+        let broker = Broker::start(more(settings))?;
         let configs = [configs, &[("ottla.table.commit.interval.ms", "100")]].concat();
         client::create_topic(broker.bootstrap(), "t", 2, &configs)?;
         Ok(Node { broker, folder })
@@ -53,18 +57,63 @@ impl Node {
         client::alter_topic(self.broker.bootstrap(), "t", &[(key, value)])
     }
 
-    /// Waits until the table's rows have these values, with `-` for a tombstone, and verifies it.
-    fn has(&self, values: &str) -> Result<String> {
+    fn restart(self) -> Result<Node> {
+        let broker = Broker::start(self.broker.stop()?)?;
+        Ok(Node { broker, ..self })
+    }
+
+    /// Waits until the table's rows have these values, with `-` for a tombstone.
+    fn wait_for_rows(&self, values: &str) -> Result<()> {
         eventually(|| {
             let rows = reader::current_rows(&self.tables())?;
             let found = Vec::from_iter(rows.iter().map(|row| row.2.as_deref().unwrap_or("-")));
             ensure!(found.join(" ") == values, "{found:?} instead of {values}");
             Ok(())
         })
-        .with_context(|| self.broker.settings().log_tail())?;
+        .with_context(|| self.broker.settings().log_tail())
+    }
+
+    /// Waits for these rows, and verifies the table.
+    fn has(&self, values: &str) -> Result<String> {
+        self.wait_for_rows(values)?;
         let output = ottla(self.broker.bootstrap(), "table verify t")?;
         ensure!(output.status.success(), "{}", output.all());
         Ok(output.all())
+    }
+
+    /// Checks that `verify` fails, and names these offsets of partition 0.
+    fn verify_names(&self, offsets: &str) -> Result<()> {
+        let output = ottla(self.broker.bootstrap(), "table verify t")?;
+        let text = output.all();
+        let has_verdict = output.stdout.contains("missed records") && !text.contains("equal");
+        let is_named = text.contains(&format!("partition 0 from offset {offsets}"));
+        ensure!(
+            output.status.code() == Some(8) && has_verdict && is_named,
+            "{text}"
+        );
+        Ok(())
+    }
+
+    /// Waits for these rows, and checks that the commands and health report the missed offsets.
+    fn has_missed(&self, values: &str, offsets: &str) -> Result<()> {
+        self.wait_for_rows(values)?;
+        self.verify_names(offsets)?;
+        let described = ottla(self.broker.bootstrap(), "table describe t")?.all();
+        ensure!(described.contains(offsets), "{described}");
+        eventually(|| {
+            let health = ottla(self.broker.bootstrap(), "cluster health")?;
+            let is_reported = health.all().contains("tables_missed_records");
+            ensure!(is_reported && !health.status.success(), "{}", health.all());
+            Ok(())
+        })
+    }
+
+    fn has_no_problem(&self) -> Result<()> {
+        eventually(|| {
+            let health = ottla(self.broker.bootstrap(), "cluster health")?.all();
+            ensure!(!health.contains("tables_"), "{health}");
+            Ok(())
+        })
     }
 
     fn is_failing(&self, cause: Option<&str>) -> Result<()> {
@@ -200,9 +249,116 @@ fn records_that_were_removed_before_their_commit_leave_a_state_exact_and_are_nam
             node.run("topic trim t:0 --before 4 --yes")?;
             node.change(1, "e=4")
         })?;
-        let names_gap = node.has(after)?.contains("partition 0 from offset 2 to 3");
-        ensure!(names_gap == (kind == LOG));
+        if kind == LOG {
+            node.has_missed(after, "2 to 3")?;
+            node.restart()?.has_missed(after, "2 to 3")?;
+        } else {
+            ensure!(!node.has(after)?.contains("from offset"));
+            node.has_no_problem()?;
+        }
     }
+    Ok(())
+}
+
+#[test]
+fn a_loss_is_reported_before_the_next_commit_is_due_and_ends_with_its_table() -> Result<()> {
+    let node = Node::start(&[])?;
+    node.change(0, "a=1")?;
+    node.configure("ottla.table.commit.interval.ms", "3600000")?;
+    node.configure(LOG.0, LOG.1)?;
+    node.has("1")?;
+    node.change(0, "b=2 c=3")?;
+    node.run("topic trim t:0 --before 2 --yes")?;
+    node.has_missed("1 3", "1 to 1")?;
+
+    let old = node.folder.path().join("old");
+    std::fs::rename(reader::folder(&node.tables())?, old)?;
+    node.configure("ottla.table.commit.interval.ms", "100")?;
+    node.has("3")?;
+    node.has_no_problem()
+}
+
+#[test]
+fn verify_reports_a_loss_that_no_commit_has_stored() -> Result<()> {
+    let node = Node::start(&[LOG])?;
+    node.change(0, "a=1")?;
+    node.has("1")?;
+    node.configure("ottla.table", "none")?;
+    let node = node.restart()?;
+    node.change(0, "b=2 c=3")?;
+    node.has("1")?;
+    node.run("topic trim t:0 --before 2 --yes")?;
+    node.verify_names("1 to 1")
+}
+
+#[test]
+fn a_first_commit_has_missed_only_what_was_removed_after_the_table_was_set() -> Result<()> {
+    for is_set_first in [true, false] {
+        let node = Node::start(&[])?;
+        // A file in place of the directory keeps the broker from committing.
+        std::fs::write(node.tables(), "")?;
+        node.change(0, "a=1 b=2 c=3")?;
+        if is_set_first {
+            node.configure(LOG.0, LOG.1)?;
+        }
+        node.run("topic trim t:0 --before 2 --yes")?;
+        let node = node.restart()?;
+        std::fs::remove_file(node.tables())?;
+        if is_set_first {
+            node.has_missed("3", "0 to 1")?;
+        } else {
+            node.configure(LOG.0, LOG.1)?;
+            node.has("3")?;
+            node.has_no_problem()?;
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn a_catalog_that_hangs_delays_no_commit_and_no_retention_and_keeps_its_files() -> Result<()> {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0")?;
+    let url = format!("http://{}", silent.local_addr()?);
+    let configs = [LOG, EXPIRING, ("ottla.table.snapshot.retention.ms", "1000")];
+    let node = Node::start_with(&configs, |it| it.with("ottla.table.catalog.url", &url))?;
+    let first = eventually(|| Ok(reader::snapshots(&node.tables())?.remove(0)))?;
+    // A committer that waited 20 s for the catalog after each commit would never get this far.
+    eventually(|| {
+        node.change(0, "a=1")?;
+        let oldest = &reader::snapshots(&node.tables())?[0];
+        ensure!(oldest["sequence-number"].as_i64() > Some(20));
+        Ok(())
+    })?;
+    eventually(|| {
+        let (start, end) = client::watermarks(node.broker.bootstrap(), "t", 0)?;
+        ensure!(start == end);
+        Ok(())
+    })?;
+    drop(silent);
+    node.is_failing(Some("updating the catalog"))?;
+    reader::rows(&first).map(drop)
+}
+
+#[test]
+fn another_broker_commits_the_table_of_a_leader_without_the_store() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let tables = folder.path().join("tables");
+    let mut cluster = Cluster::planned(folder.path(), 3)?;
+    let with_url = cluster.settings(3).clone();
+    *cluster.settings_mut(3) = with_url.with("ottla.table.url", tables.display());
+    (1..=3).try_for_each(|number| cluster.begin(number))?;
+    cluster.wait_until_ready()?;
+    let bootstrap = &cluster.bootstrap;
+    let run = |arguments: &str| eventually(|| ottla_ok(bootstrap, arguments));
+    run("topic create t -p 1 -r 2 -c ottla.table.commit.interval.ms=100")?;
+    run("topic move t -p 0 --to 1,2 --wait")?;
+    run("topic config t --set ottla.table=log")?;
+    client::change(bootstrap, "t", 0, "a=1 b=2")?;
+    eventually(|| {
+        ensure!(reader::current_rows(&tables)?.len() == 2);
+        Ok(())
+    })?;
+    ensure!(run("table verify t")?.contains("equal"));
     Ok(())
 }
 
@@ -424,8 +580,7 @@ fn a_log_table_stops_and_keeps_its_rows_when_a_partition_loses_its_whole_log() -
         // This removes every sign of the loss from the log.
         node.change(0, "d=4 e=5 f=6 g=7 h=8")?;
         node.run("topic trim t:0 --before 4 --yes")?;
-        let broker = Broker::start(node.broker.stop()?)?;
-        let node = Node { broker, ..node };
+        let node = node.restart()?;
         node.is_failing(Some("has lost its log"))?;
         ensure!(reader::current_rows(&node.tables())?.len() == 3);
     }
@@ -490,7 +645,5 @@ fn a_truncation_that_compaction_hides_is_within_the_offsets_that_a_log_table_nam
         Ok(())
     })?;
     node.configure(LOG.0, LOG.1)?;
-    let verified = node.has("1 2 4 5")?;
-    ensure!(verified.contains("from offset 0 to 3"), "{verified}");
-    Ok(())
+    node.has_missed("1 2 4 5", "0 to 3")
 }
