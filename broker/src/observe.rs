@@ -12,7 +12,6 @@ pub mod logging;
 pub mod panics;
 pub mod problems;
 mod shares;
-mod tables;
 pub mod telemetry;
 pub(crate) mod tier;
 pub mod traces;

@@ -259,7 +259,7 @@ kinds! {
     STORE_NOT_CONFIGURED "store_not_configured" Remark
         "This broker lacks a store that other brokers have"
         "give this broker the same keys for the archive, tables and tiered storage as the others, \
-         and restart it";
+         and restart it; until then its retention and compaction wait for these copies";
     LOSSES_ACKNOWLEDGED "losses_acknowledged" Remark
         "A copy of 1 partition lacks records, which an operator has acknowledged"
         | "Copies of {count} partitions lack records, which an operator has acknowledged"

@@ -23,6 +23,7 @@ pub(super) fn problems(broker: &Broker, image: &MetadataImage, now: Instant) -> 
     let mut problems = Vec::from_iter(of_kinds.flatten());
     problems.extend(losses::problems(&missed_in(&findings, image)));
     problems.extend(health::STORE_NOT_CONFIGURED.of(missing_keys(broker, image)));
+    problems.extend(tables_without_url(broker, image));
     problems
 }
 
@@ -140,6 +141,18 @@ fn missing_keys(broker: &Broker, image: &MetadataImage) -> impl Iterator<Item = 
     let keys = keys.into_iter();
     keys.filter(move |(service, _)| lacks_store(broker, image, *service))
         .map(|(_, key)| key.to_owned())
+}
+
+fn tables_without_url(broker: &Broker, image: &MetadataImage) -> Option<Problem> {
+    if broker.config.table.url.is_some() {
+        return None;
+    }
+    let partitions = broker.replicas.partitions.all();
+    let with_tables = partitions
+        .iter()
+        .filter(|it| it.config().table.kind.is_some());
+    let topics = with_tables.filter_map(|it| image.topics.visible_by_id(it.topic_id));
+    health::TABLES_WITHOUT_URL.of(BTreeSet::from_iter(topics.map(|it| it.name.to_string())))
 }
 
 /// Another broker takes over the backups and the tables of a broker without a store. A tier has

@@ -34,7 +34,6 @@ pub fn problems(broker: &Broker) -> Vec<Problem> {
     own.extend(of_replicas(broker, now));
     own.extend(blocked_dead_letters(broker));
     own.extend(super::copies::problems(broker, &image, now));
-    own.extend(super::tables::problems(broker, &image));
     own.extend(super::holds::unserved(broker, &image));
     own.extend(voters_differ(broker, &quorum));
     own.extend(starved_moves(broker, &image, now));

@@ -159,6 +159,15 @@ fn a_broker_reports_the_stores_that_only_its_peers_have() {
 }
 
 #[test]
+fn a_broker_without_a_url_names_the_topics_that_have_tables() {
+    let test = TestBroker::new();
+    test.create_topic("plain", 1);
+    test.create_topic("t", 2);
+    test.configure("t", "ottla.table", "log");
+    assert_eq!(found(&test), ["tables_without_url: t"]);
+}
+
+#[test]
 fn an_acknowledgement_covers_only_its_copy_its_topic_and_its_offsets() {
     let test = TestBroker::new();
     test.create_topic("t", 1);
