@@ -69,6 +69,10 @@ pub struct ScopedThread<'scope, T> {
 }
 
 impl<T> ScopedThread<'_, T> {
+    pub fn is_finished(&self) -> bool {
+        self.end.count() > 0
+    }
+
     /// Waits for the thread's result. A panic of the thread continues in the caller.
     pub fn join(self) -> T {
         self.end.wait(0, None);
