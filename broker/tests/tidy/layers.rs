@@ -44,6 +44,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "services/archive",
         &[
+            "ottla-platform",
+            "ottla-service",
             "ottla-security",
             "ottla-coordinator",
             "ottla-protocol",

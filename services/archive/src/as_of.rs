@@ -19,10 +19,8 @@ mod times;
 mod window;
 
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
-use ottla_client::values::epoch_ms;
 use ottla_protocol::types::TopicId;
 use ottla_state::query::Basis;
 use ottla_state::topic::{ResolvedCut, Window};
@@ -154,7 +152,7 @@ impl Archived {
 fn time_of(at: &At) -> Option<i64> {
     match at {
         At::Time(time_ms) => Some(*time_ms),
-        At::Age(age_ms) => Some(epoch_ms(SystemTime::now()).saturating_sub(*age_ms)),
+        At::Age(age_ms) => Some(ottla_platform::wall_ms().saturating_sub(*age_ms)),
         At::Latest | At::Offsets(_) => None,
     }
 }

@@ -33,18 +33,12 @@ pub(crate) fn on_threads<I: Sync, S, T: Send>(
             .collect()
     };
     let worker = || worker().inspect_err(|_| next.store(items.len(), Ordering::Relaxed));
-    std::thread::scope(|scope| {
+    ottla_platform::scope(|scope| {
         let mut results = BTreeMap::new();
         let threads = 0..threads.max(1).min(items.len());
         for thread in Vec::from_iter(threads.map(|_| scope.spawn(worker))) {
-            results.extend(joined(thread)?);
+            results.extend(thread.join()?);
         }
         Ok(results.into_values().collect())
     })
-}
-
-pub(crate) fn joined<T>(thread: std::thread::ScopedJoinHandle<'_, T>) -> T {
-    thread
-        .join()
-        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }

@@ -3,7 +3,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::hash::{BuildHasher as _, RandomState};
 use std::time::{Duration, Instant};
 
 use ottla_protocol::types::{BrokerId, TopicId};
@@ -84,10 +83,10 @@ impl<'a> ArchiveReader<'a> {
         let watch = |offset| {
             watcher.borrow_mut()(index * 1000 + query.ask.thousandths(offset), count * 1000)
         };
-        let random = RandomState::new();
+        let random = || u64::from_le_bytes(ottla_platform::random_bytes());
         let limits = Limits {
             memory_bytes: MEMORY_BYTES,
-            hash_key: (random.hash_one(0), random.hash_one(1)),
+            hash_key: (random(), random()),
         };
         let Some(topic) = self.topics.get(&query.topic_id) else {
             return log::state(self.cache, query, limits, &watch);
@@ -132,11 +131,11 @@ impl Brokers for ArchiveReader<'_> {
     }
 
     fn now(&self) -> Instant {
-        Instant::now()
+        ottla_platform::now()
     }
 
     fn pause(&mut self, pause: Duration) {
-        std::thread::sleep(pause);
+        ottla_platform::sleep(pause);
     }
 
     fn progress(&mut self, done: u64, total: u64) -> bool {

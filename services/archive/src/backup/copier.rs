@@ -6,12 +6,12 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::thread::{Scope, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
 use ottla_client::cluster::Cluster;
-use ottla_client::error::{Error, Outcome, Reason};
+use ottla_client::error::{Outcome, Reason};
 use ottla_client::mirror::{BatchRange, Limits};
+use ottla_platform::{Scope, ScopedThread, elapsed, now};
 use ottla_protocol::types::TopicId;
 
 use super::partition_copier::PartitionCopier;
@@ -19,7 +19,7 @@ use super::plan::{Gap, Plan, Tail};
 use super::{Copied, Progress, Task, diverged, incomplete, unfinished};
 use crate::catalog::{Catalog, folder};
 use crate::format::{Name, PartitionOffsets};
-use crate::parallel::{PARALLEL, in_parallel, joined};
+use crate::parallel::{PARALLEL, in_parallel};
 use ottla_storage::archive::BufferPool;
 
 /// The default memory. An object has an eighth of the memory, so the uploads take half of it.
@@ -110,7 +110,7 @@ impl Copier {
         let mut partition_copiers = Vec::from_iter(
             plans.map(|(task, plan)| PartitionCopier::new(task, plan, &buffers, object_bytes)),
         );
-        std::thread::scope(|scope| {
+        ottla_platform::scope(|scope| {
             let run = Run {
                 copier: self,
                 cluster,
@@ -147,27 +147,26 @@ impl Copier {
     fn plans(&mut self, tasks: &[Task]) -> Outcome<Vec<Plan>> {
         let tails = std::mem::take(&mut self.tails);
         let catalog = &self.catalog;
-        let promised = std::sync::LazyLock::new(|| {
-            catalog
-                .last_intact(i64::MAX)
-                .map(|last| last.partition_offsets())
-        });
-        in_parallel(tasks, |task| {
-            if task.end == 0 {
-                let tail = tails.get(&task.of()).copied().unwrap_or_default();
-                return Ok(Plan {
-                    tail,
-                    ..Plan::default()
-                });
+        let mut plans = in_parallel(tasks, |task| match tails.get(&task.of()).copied() {
+            tail if task.end == 0 => Ok(Some(Plan {
+                tail: tail.unwrap_or_default(),
+                ..Plan::default()
+            })),
+            Some(tail) => Plan::behind(tail, catalog, task),
+            None => Ok(None),
+        })?;
+        let unplanned = Vec::from_iter((0..tasks.len()).filter(|at| plans[*at].is_none()));
+        if !unplanned.is_empty() {
+            let promised = catalog.last_intact(i64::MAX)?.partition_offsets();
+            let listed = in_parallel(&unplanned, |at| {
+                let promised = promised.get(&tasks[*at].of()).copied();
+                Plan::listed(catalog, &tasks[*at], promised.unwrap_or_default())
+            })?;
+            for (at, plan) in unplanned.into_iter().zip(listed) {
+                plans[at] = Some(plan);
             }
-            if let Some(tail) = tails.get(&task.of())
-                && let Some(plan) = Plan::behind(*tail, catalog, task)?
-            {
-                return Ok(plan);
-            }
-            let promised = promised.as_ref().map_err(Error::clone)?.get(&task.of());
-            Plan::listed(catalog, task, promised.copied().unwrap_or_default())
-        })
+        }
+        Ok(plans.into_iter().flatten().collect())
     }
 }
 
@@ -179,23 +178,23 @@ struct Run<'a, 'scope, 'task> {
     leaders: BTreeMap<(TopicId, i32), i32>,
     /// The uploads in flight, each with the index of its partition copier. They are completed in
     /// this order, so that a reported end offset never has a gap below it.
-    uploads: VecDeque<(usize, Name, ScopedJoinHandle<'scope, Outcome>)>,
+    uploads: VecDeque<(usize, Name, ScopedThread<'scope, Outcome>)>,
     progress: Progress,
     watcher: &'a mut dyn FnMut(&Progress) -> bool,
 }
 
 impl<'scope> Run<'_, 'scope, '_> {
-    fn finish(mut self, scope: &'scope Scope<'scope, '_>) -> Outcome {
-        let mut moved_at = Instant::now();
+    fn finish(mut self, scope: &Scope<'scope, '_>) -> Outcome {
+        let mut moved_at = now();
         loop {
-            let began = Instant::now();
+            let began = now();
             let size_before = self.progress.size_bytes;
             self.wait_until(began)?;
             let chosen = self.choose();
             if chosen.is_empty() {
                 return self.collect(0);
             }
-            let may_retry = moved_at.elapsed() < self.cluster.timeout();
+            let may_retry = elapsed(moved_at) < self.cluster.timeout();
             let has_moved = match self.fetch(&chosen, may_retry) {
                 Err(error) if may_retry && error.is_retriable() => false,
                 other => other?,
@@ -214,7 +213,7 @@ impl<'scope> Run<'_, 'scope, '_> {
                 let rate = self.copier.rate_bytes_per_s.unwrap_or(u64::MAX).max(1);
                 let seconds = (self.progress.size_bytes - size_before) as f64 / rate as f64;
                 self.wait_until(began + Duration::from_secs_f64(seconds))?;
-                moved_at = Instant::now();
+                moved_at = now();
             } else {
                 self.wait_until(began + PAUSE)?;
             }
@@ -341,7 +340,7 @@ impl<'scope> Run<'_, 'scope, '_> {
             let Some((at, name, thread)) = next else {
                 return Ok(());
             };
-            joined(thread)?;
+            thread.join()?;
             let PartitionCopier { copied, plan, .. } = &mut self.partition_copiers[at];
             if name.generation == plan.tail.generation {
                 copied.end = name.offsets.end;
@@ -367,9 +366,9 @@ impl<'scope> Run<'_, 'scope, '_> {
             if !(self.watcher)(&self.progress) {
                 return Err(incomplete("the copy was stopped"));
             }
-            match until.checked_duration_since(Instant::now()) {
-                Some(rest) => std::thread::sleep(rest.min(PAUSE)),
-                None => return Ok(()),
+            match until.saturating_duration_since(now()) {
+                Duration::ZERO => return Ok(()),
+                rest => ottla_platform::sleep(rest.min(PAUSE)),
             }
         }
     }

@@ -2,13 +2,11 @@
 //! it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::SystemTime;
 
 use ottla_client::cluster::{Cluster, name_of};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::mirror::Limits;
 use ottla_client::state::Remote;
-use ottla_client::values::epoch_ms;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_protocol::types::{Offset, TopicId};
 use ottla_state::query::Bounds;
@@ -87,9 +85,7 @@ impl Goal {
             ),
             other => other.into(),
         })?;
-        goal.manifest.time_ms = horizon
-            .time_ms
-            .unwrap_or_else(|| epoch_ms(SystemTime::now()));
+        goal.manifest.time_ms = horizon.time_ms.unwrap_or_else(ottla_platform::wall_ms);
         goal.end_epochs = leader_epochs(&cluster.metadata(None, false)?.topics);
         // The epochs are older than the end offsets, so the next backup sees any later election.
         let epochs = leader_epochs(&topics);

@@ -22,7 +22,6 @@ use super::plan::lacking;
 use super::source::Log;
 use crate::catalog::{Catalog, Cause, Hole, Part};
 use crate::format::{Piece, batches};
-use crate::parallel::joined;
 
 const OBJECTS_AHEAD: usize = 2;
 
@@ -97,7 +96,7 @@ impl Job<'_> {
             parts.split_at(parts.partition_point(|part| part.offsets().end <= reached.end));
         self.report_damage(done.get(reached.parts..).unwrap_or_default())?;
         self.report(reached);
-        std::thread::scope(|scope| {
+        ottla_platform::scope(|scope| {
             let from = reached.end;
             let mut reads = rest
                 .iter()
@@ -106,7 +105,7 @@ impl Job<'_> {
             while let Some(read) = ahead.pop_front()
                 && !self.is_aborted.load(Ordering::Relaxed)
             {
-                let mut ranges = joined(read)?;
+                let mut ranges = read.join()?;
                 ahead.extend(reads.next());
                 ranges.retain(|range| range.end > reached.end);
                 ranges
