@@ -1,7 +1,6 @@
 //! `ottla backup restore`: builds the restore options from the arguments, prints the plan as a
 //! table, and shows progress.
 
-use std::collections::BTreeSet;
 use std::sync::mpsc;
 use std::time::{Instant, SystemTime};
 
@@ -133,14 +132,13 @@ pub(super) fn run(args: &RestoreArgs, client: &ClientArgs) -> Outcome {
     }
     let options = client.options()?;
     let (sender, events) = mpsc::channel();
-    let mut missing = BTreeSet::from_iter(plan.missing.iter().cloned());
     let outcome = std::thread::scope(|scope| {
-        scope.spawn(|| follow(&plan, events, &mut missing));
+        scope.spawn(|| follow(&plan, events));
         let on_event = move |event| drop(sender.send(event));
         restore::execute(&plan, &catalog, &options, &request, &on_event)
     });
     let time = time_text(plan.time_ms);
-    outcome.inspect_err(|_| {
+    let missing = outcome.inspect_err(|_| {
         notice!("not finished: the same command with --at {time} resumes the restore")
     })?;
     notice!(
@@ -156,7 +154,7 @@ pub(super) fn run(args: &RestoreArgs, client: &ClientArgs) -> Outcome {
     }
 }
 
-fn follow(plan: &Plan, events: mpsc::Receiver<Event>, missing: &mut BTreeSet<String>) {
+fn follow(plan: &Plan, events: mpsc::Receiver<Event>) {
     let total = plan
         .topics
         .iter()
@@ -168,10 +166,9 @@ fn follow(plan: &Plan, events: mpsc::Receiver<Event>, missing: &mut BTreeSet<Str
     for event in events {
         match event {
             Event::Copied(size_bytes) => done += size_bytes,
-            Event::Missing(what) if missing.insert(what.clone()) => {
+            Event::Missing(what) => {
                 notice!("missing: {what}");
             }
-            Event::Missing(_) => {}
         }
         let label = format!("{} of {}", size_text(done), size_text(total));
         meter.show(&label, done, total);

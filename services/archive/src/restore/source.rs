@@ -291,7 +291,7 @@ impl Source {
         let until = time_text(topic.until_ms);
         let is_gone = whole.is_some_and(|whole| {
             (topic.until_ms + 1..=self.time_ms).contains(&whole.time_ms)
-                && !whole.lacks.iter().any(|lack| left_out(lack) == topic.name)
+                && whole.lack_of(&topic.name).is_none()
         });
         if is_gone {
             return self.notes.push(format!(

@@ -17,6 +17,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
 use ottla_security::acl::{Acls, ResourceType};
 use ottla_security::filter::creatable;
+use parking_lot::Mutex;
 
 use super::RestoreRequest;
 use super::copy::Job;
@@ -31,19 +32,32 @@ const TOPICS_AT_ONCE: usize = 50;
 pub enum Event {
     /// This many more bytes of objects have been written to the cluster.
     Copied(u64),
-    /// Something in the plan could not be restored. The same message may be reported twice.
+    /// Something in the plan could not be restored.
     Missing(String),
 }
 
-/// Executes the plan, which must have no obstacles.
+/// Executes the plan, which must have no obstacles. Returns what the plan or the restore has
+/// skipped: the restore is complete only if that is nothing.
 pub fn execute(
     plan: &Plan,
     catalog: &Catalog,
     options: &ClientOptions,
     request: &RestoreRequest,
     notify: &(dyn Fn(Event) + Sync),
-) -> Outcome {
+) -> Outcome<BTreeSet<String>> {
     assert!(plan.obstacles.is_empty());
+    let missing = Mutex::new(BTreeSet::from_iter(plan.missing.iter().cloned()));
+    // A retry meets the same damage again.
+    let notify_once = |event: Event| {
+        let is_new = match &event {
+            Event::Missing(what) => missing.lock().insert(what.clone()),
+            Event::Copied(_) => true,
+        };
+        if is_new {
+            notify(event);
+        }
+    };
+    let notify = &notify_once;
     let catalog = &catalog.reusing_memory();
     let connect = || Cluster::connect(options.clone());
     begin(&mut connect()?, plan)?;
@@ -83,7 +97,8 @@ pub fn execute(
             |job| !matches!(ends.get(&job.at), Some(Ok(end)) if *end == job.log.offsets.end),
         );
     }
-    finish(&mut connect()?, plan, notify)
+    finish(&mut connect()?, plan, notify)?;
+    Ok(std::mem::take(&mut *missing.lock()))
 }
 
 /// Creates the new topics among `all`. Returns the errors of those that were rejected.
