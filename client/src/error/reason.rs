@@ -102,6 +102,7 @@ reasons! {
     ArchiveNotStarted = "E2061",
     PartitionNotArchived = "E2062",
     TopicsNotArchived = "E2063",
+    ArchiveMissedRecords = "E2064",
     // Restores, and reads from an archive.
     NothingToRestore = "E2065",
     NoBackupAtTime = "E2066",

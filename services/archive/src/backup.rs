@@ -11,17 +11,19 @@ use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_coordinator::SHARE_STATE_TOPIC;
 use ottla_protocol::types::TopicId;
 
-use crate::catalog::{Catalog, Hole};
+use crate::catalog::{Catalog, Cause, Hole};
 use crate::format::Manifest;
 
 mod continuity;
 mod copier;
 mod goal;
+mod losses;
 mod partition_copier;
 mod plan;
 
 pub use copier::Copier;
 pub use goal::Goal;
+pub(crate) use losses::BrokerFacts;
 
 /// Maximum number of attempts when compaction or retention removes records before they are copied.
 /// Each attempt uses a later backup time.
@@ -84,6 +86,12 @@ pub fn is_archived(topic: &str) -> bool {
     topic != "__transaction_state" && !topic.contains('@')
 }
 
+/// Returns whether a topic's own reader deletes its records once it has processed them, so that an
+/// archive cannot be expected to have them all. Kafka Streams does that to its repartition topics.
+pub(crate) fn deletes_own_records(topic: &str) -> bool {
+    topic == SHARE_STATE_TOPIC || topic.ends_with("-repartition")
+}
+
 #[derive(Default)]
 pub struct Created {
     /// The manifest of the backup. It has been published, unless every topic failed.
@@ -92,6 +100,7 @@ pub struct Created {
     pub objects: u64,
     /// The holes, keyed by topic, partition and first offset.
     pub holes: BTreeMap<(String, i32, i64), Hole>,
+    /// The errors for which topics were left out. The backup has succeeded only if there is none.
     pub errors: Vec<Error>,
 }
 
@@ -163,6 +172,7 @@ pub fn create(
             );
         }
         goal.confirm_logs(cluster)?;
+        goal.record_losses(catalog, &BrokerFacts::default())?;
         created.manifest = goal.manifest;
         created.errors = goal.errors;
         if !is_overtaken {
@@ -172,7 +182,16 @@ pub fn create(
     publish(catalog, created)
 }
 
-fn publish(catalog: &Catalog, created: Created) -> Outcome<Created> {
+fn publish(catalog: &Catalog, mut created: Created) -> Outcome<Created> {
+    // An interrupted backup, or a broker, may have been the one that met a hole.
+    for missed in &created.manifest.missed {
+        let place = (missed.topic.clone(), missed.partition, missed.offsets.start);
+        let hole = Hole {
+            offsets: missed.offsets.clone(),
+            cause: Cause::Removed,
+        };
+        created.holes.entry(place).or_insert(hole);
+    }
     if !created.manifest.topics.is_empty() {
         catalog.publish(created.manifest.clone())?;
     } else if created.errors.is_empty() {

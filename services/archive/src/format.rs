@@ -5,11 +5,13 @@
 //! appends to the object's name.
 
 mod manifest;
+mod missed;
 
 use ottla_client::mirror::BatchRange;
 use ottla_storage::log::AppendTimeMetadata;
 
 pub use manifest::{Manifest, PartitionOffsets, Topic};
+pub use missed::Missed;
 pub use ottla_storage::archive::{
     Draft, Kind, Name, Piece, Seal, VERSION, batches, decode, decode_head,
 };

@@ -106,11 +106,10 @@ fn choose(catalog: &Catalog, oldest: &Manifest) -> Outcome<(Pruned, Vec<Manifest
 }
 
 fn shows_deleted(whole: &Manifest, topic: &Topic) -> bool {
-    let is_left_out = |lack: &String| lack.split(' ').next() == Some(&topic.name);
     // A backup made by a user with limited permissions may not have seen the topic.
     let may_be_hidden = |lack: &String| Settings::is_lack_of_cluster(lack);
     whole.time_ms > topic.until_ms
-        && !whole.lacks.iter().any(is_left_out)
+        && whole.lack_of(&topic.name).is_none()
         && !whole.settings.lacks.iter().any(may_be_hidden)
 }
 

@@ -1,4 +1,5 @@
-//! Reads a whole archive, without a cluster, and reports everything that is damaged or missing.
+//! Reads a whole archive, without a cluster, and reports everything that is damaged or missing, and
+//! the records that it has missed.
 //!
 //! A note is written next to each damaged object, so that readers skip the object and the next
 //! backup copies its offsets again. No object is deleted.
@@ -9,12 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use ottla_client::error::{Error, Outcome, Reason};
-use ottla_protocol::types::TopicId;
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_protocol::types::{LeaderEpoch, TopicId};
 use parking_lot::Mutex;
 
+use crate::backup::deletes_own_records;
 use crate::catalog::{Catalog, Cause, Object, Part, Pruned, arrange, missing};
-use crate::format::{Kind, Name, batches};
+use crate::format::{Kind, Manifest, Missed, Name, PartitionOffsets, batches};
 use crate::parallel::in_parallel;
 
 /// How often a partition is listed again because objects have been replaced during the reads.
@@ -30,7 +32,7 @@ pub struct Finding {
     /// Topic, partition and offsets; `None` for a manifest or a part of a tier's index.
     pub place: Option<(String, i32, Range<i64>)>,
     pub cause: Cause,
-    /// False for removed records that are needed only for times between backups.
+    /// False for records that the archive was never expected to have.
     pub is_failure: bool,
     pub detail: String,
 }
@@ -43,10 +45,51 @@ pub struct Report {
     pub findings: Vec<Finding>,
     /// The error, if a damage note could not be written or deleted.
     pub unnoted: Option<Error>,
+    /// The topics that the newest backup has left out, or no longer has. Nothing shows whether they
+    /// had records after their last backup.
+    pub not_compared: Vec<String>,
 }
 
-/// The required offsets, keyed by topic, partition and generation.
-type RequiredOffsets = BTreeMap<(String, TopicId, i32), BTreeMap<u32, OffsetRanges>>;
+impl Report {
+    /// Fails unless the archive at `url` is sound.
+    pub fn check(&self, url: &str) -> Outcome {
+        let failures = || self.findings.iter().filter(|one| one.is_failure);
+        let places = match failures().count() {
+            0 => return Ok(()),
+            1 => "1 place".to_owned(),
+            count => format!("{count} places"),
+        };
+        if failures().any(|one| one.cause != Cause::Removed) {
+            let what = format!("{url} is damaged in {places}");
+            return Err(Error::new(Reason::ArchiveDamaged, ErrorKind::Corrupt, what));
+        }
+        let what = format!("{url} has missed records in {places}");
+        let error = Error::new(Reason::ArchiveMissedRecords, ErrorKind::Corrupt, what);
+        Err(error
+            .hint("the times that need them cannot be restored; a prune of those times ends this"))
+    }
+}
+
+type RequiredOffsets = BTreeMap<(String, TopicId, i32), Required>;
+
+/// What the backups need of one partition.
+#[derive(Default)]
+struct Required {
+    by_generation: BTreeMap<u32, OffsetRanges>,
+    /// The generation and the offset from which the archive was expected to have every record.
+    whole_from: Option<(u32, i64)>,
+}
+
+impl Required {
+    fn expect_from(&mut self, marks: &PartitionOffsets) {
+        // An empty mirror goes on at its source's log start.
+        let is_mirror = |epoch| LeaderEpoch(epoch).is_of_mirror();
+        if marks.end > 0 || !marks.leader_epoch.is_none_or(is_mirror) {
+            let from = (marks.generation, marks.start);
+            self.whole_from = Some(self.whole_from.map_or(from, |known| known.min(from)));
+        }
+    }
+}
 
 /// The offsets that the log contained at the time of any backup, as non-adjacent ranges.
 #[derive(Default)]
@@ -83,7 +126,8 @@ pub fn verify(
 ) -> Outcome<Report> {
     let mut report = Report::default();
     let pruned = catalog.pruned()?;
-    let mut required = read_manifests(catalog, &pruned, &mut report)?;
+    let (mut required, mut missed) = read_manifests(catalog, &pruned, &mut report)?;
+    missed.retain(|it| wanted(&it.topic));
     let tiered = tiers::partitions(catalog)?;
     // Only a manifest has a topic's name.
     let known = BTreeMap::from_iter(required.keys().map(|(name, id, _)| (*id, name.clone())));
@@ -104,7 +148,7 @@ pub fn verify(
         let done = done.fetch_add(bytes, Ordering::Relaxed) + bytes;
         watcher(done.min(total), total);
     };
-    for (((topic, id, partition), ends), mut names) in required.into_iter().zip(listings) {
+    for (((topic, id, partition), needs), mut names) in required.into_iter().zip(listings) {
         let of = (id, partition);
         let flaws = read_objects(catalog, of, &mut names, &count, &mut report)?;
         let mut lacks = Vec::new();
@@ -112,17 +156,35 @@ pub fn verify(
             lacks = tiers::lacks(catalog, of, &names, &flaws)?;
         }
         let mut last_end = 0;
-        for (generation, ranges) in ends {
+        for (generation, ranges) in needs.by_generation {
             let end = ranges.end();
             // A new generation begins at the log start. The one before has the older offsets.
             let earlier_end = std::mem::replace(&mut last_end, end);
             // Damage leaves no hole if other objects cover the same offsets.
+            let mut is_leading = true;
             for part in arrange(of, &names, generation, 0..end) {
-                let Part::Hole(hole) = part else { continue };
-                let is_failure = hole.cause != Cause::Removed || ranges.has(&hole.offsets);
+                let Part::Hole(hole) = part else {
+                    is_leading = false;
+                    continue;
+                };
+                let is_in_earlier = is_leading && hole.offsets.end <= earlier_end;
+                let is_lacking = hole.cause != Cause::Removed || ranges.has(&hole.offsets);
+                // A backup of an earlier release, or an interrupted one, has recorded no loss.
+                let is_missed = !is_in_earlier
+                    && !deletes_own_records(&topic)
+                    && needs
+                        .whole_from
+                        .is_some_and(|from| from < (generation, hole.offsets.end));
+                let is_failure = is_lacking || is_missed;
+                let is_recorded = missed.iter().any(|it| {
+                    (it.topic_id, it.partition) == of
+                        && !it.is_compacted
+                        && it.offsets.start <= hole.offsets.start
+                        && hole.offsets.end <= it.offsets.end
+                });
                 let is_unfinished = hole.offsets.start >= end && hole.cause == Cause::Missing;
-                let is_expected = pruned.before_ms > 0 || hole.offsets.end <= earlier_end;
-                if is_unfinished || (!is_failure && is_expected) {
+                let is_expected = pruned.before_ms > 0 || is_in_earlier;
+                if is_unfinished || (!is_failure && is_expected) || (is_recorded && !is_lacking) {
                     continue;
                 }
                 let flaw = flaws.iter().find(|(name, _)| {
@@ -148,24 +210,62 @@ pub fn verify(
             }
         }));
     }
+    report.findings.extend(missed.into_iter().map(|it| Finding {
+        detail: it.to_string(),
+        place: Some((it.topic, it.partition, it.offsets)),
+        cause: Cause::Removed,
+        is_failure: true,
+    }));
+    note_ended_topics(&catalog.last_intact(i64::MAX)?, wanted, &mut report);
     Ok(report)
+}
+
+fn note_ended_topics(newest: &Manifest, wanted: &dyn Fn(&str) -> bool, report: &mut Report) {
+    let mut names = BTreeSet::from_iter(newest.lacks.iter().filter_map(|it| it.split(' ').next()));
+    for topic in newest.topics.iter().filter(|topic| wanted(&topic.name)) {
+        if newest.diverged.contains(&topic.id) {
+            report.findings.push(Finding {
+                place: None,
+                cause: Cause::Removed,
+                is_failure: true,
+                detail: format!(
+                    "the log of {} was truncated, so its new records are not archived",
+                    topic.name
+                ),
+            });
+        } else if newest.settings.is_whole && topic.until_ms < newest.time_ms {
+            names.insert(&topic.name);
+        }
+    }
+    names.retain(|name| wanted(name) && !deletes_own_records(name));
+    report.not_compared = names
+        .into_iter()
+        .map(|name| name.escape_debug().to_string())
+        .collect();
 }
 
 fn read_manifests(
     catalog: &Catalog,
     pruned: &Pruned,
     report: &mut Report,
-) -> Outcome<RequiredOffsets> {
+) -> Outcome<(RequiredOffsets, Vec<Missed>)> {
     let times: Vec<i64> = catalog.times(0..=i64::MAX)?.collect::<Outcome<_>>()?;
     if times.is_empty() {
         return Err(catalog.no_backup());
     }
     let required = Mutex::new(RequiredOffsets::new());
+    // An earlier release does not carry the losses into its manifests, so all manifests count.
+    let losses = Mutex::new(Manifest::default());
     let flaws = in_parallel(&times, |time_ms| {
         let manifest = match catalog.manifest(*time_ms) {
             Err(error) if error.reason == Reason::ArchiveDamaged => return Ok(Some(error.what)),
             other => other?,
         };
+        let kept = manifest
+            .missed
+            .into_iter()
+            .filter(|it| it.time_ms > pruned.before_ms);
+        losses.lock().add_missed(kept);
         let mut required = required.lock();
         for topic in manifest
             .topics
@@ -173,10 +273,15 @@ fn read_manifests(
             .filter(|topic| pruned.keeps(topic.until_ms))
         {
             for (partition, marks) in (0..).zip(topic.partitions) {
-                let ends = required
+                let needs = required
                     .entry((topic.name.clone(), topic.id, partition))
                     .or_default();
-                ends.entry(marks.generation)
+                if *time_ms >= pruned.before_ms {
+                    needs.expect_from(&marks);
+                }
+                needs
+                    .by_generation
+                    .entry(marks.generation)
                     .or_default()
                     .add(marks.start..marks.end);
             }
@@ -193,7 +298,7 @@ fn read_manifests(
     report
         .findings
         .extend(flaws.into_iter().flatten().map(finding));
-    Ok(required.into_inner())
+    Ok((required.into_inner(), losses.into_inner().missed))
 }
 
 /// Verifies the objects and updates the damage notes, both in the store and in `names`. Returns

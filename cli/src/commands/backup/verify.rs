@@ -3,12 +3,12 @@
 use clap::Args;
 use ottla_archive::catalog::{Catalog, Cause};
 use ottla_archive::verify::{Finding, verify};
-use ottla_client::error::{Error, Reason};
+use ottla_client::error::Error;
 
 use super::{Location, chosen};
 use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
-use crate::fault::{Exit, Fault, Outcome};
+use crate::fault::Outcome;
 use crate::output::{OutputFormat, Table, notice, size_text, table};
 use crate::progress::Meter;
 
@@ -20,6 +20,8 @@ pub(crate) struct VerifyArgs {
     #[arg(long, value_name = "REGEX", value_delimiter = ',')]
     topics: Vec<String>,
 }
+
+const TOPICS_NAMED_MAX: usize = 5;
 
 pub(super) fn run(args: &VerifyArgs, client: &ClientArgs) -> Outcome {
     let catalog = Catalog::open(args.location.store(client)?)?;
@@ -40,8 +42,8 @@ pub(super) fn run(args: &VerifyArgs, client: &ClientArgs) -> Outcome {
     if !report.findings.is_empty() || client.output != OutputFormat::Table {
         table(&report.findings).print(client.output);
     }
-    if let Some(Error { what, why, .. }) = report.unnoted {
-        let why = why.unwrap_or_default();
+    if let Some(Error { what, why, .. }) = &report.unnoted {
+        let why = why.as_deref().unwrap_or_default();
         notice!("could not save this result for the next backup: {what}: {why}");
     }
     let read = format!(
@@ -50,18 +52,16 @@ pub(super) fn run(args: &VerifyArgs, client: &ClientArgs) -> Outcome {
         counted(report.objects as u64, "object"),
         size_text(report.size_bytes)
     );
-    let flaws = report.findings.iter().filter(|one| one.is_failure).count();
-    if flaws > 0 {
-        let what = format!(
-            "{} is damaged in {}",
-            catalog.url(),
-            counted(flaws as u64, "place")
-        );
-        return Err(
-            Fault::new(Reason::ArchiveDamaged.id(), Exit::Unhealthy, what)
-                .why(format!("the whole archive was read: {read}")),
+    if !report.not_compared.is_empty() {
+        let count = report.not_compared.len();
+        notice!(
+            "not compared: the newest backup lacks {}, whose last records may not be archived: {}",
+            counted(count as u64, "topic"),
+            report.not_compared[..count.min(TOPICS_NAMED_MAX)].join(", ")
         );
     }
+    let checked = report.check(catalog.url());
+    checked.map_err(|error| error.why(format!("the whole archive was read: {read}")))?;
     notice!("{} is sound: {read}", catalog.url());
     Ok(())
 }

@@ -86,11 +86,11 @@ impl Catalog {
         self.without_pruned(latest.ok_or_else(|| self.no_backup())?)
     }
 
-    /// Removes the deleted topics that were pruned after the manifest was written, and that it
-    /// still lists.
+    /// Removes the deleted topics and the losses that were pruned after the manifest was written.
     fn without_pruned(&self, mut manifest: Manifest) -> Outcome<Manifest> {
         let pruned = self.pruned()?;
         manifest.topics.retain(|topic| pruned.keeps(topic.until_ms));
+        manifest.missed.retain(|it| it.time_ms > pruned.before_ms);
         Ok(manifest)
     }
 

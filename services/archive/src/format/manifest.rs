@@ -8,7 +8,7 @@ use ottla_storage::log::WindowBound;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::{VERSION, checksum};
+use super::{Missed, VERSION, checksum};
 use crate::settings::Settings;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -24,6 +24,9 @@ pub struct Manifest {
     /// the archive again after another election.
     #[serde(default, skip_serializing_if = "is_default")]
     pub diverged: BTreeSet<TopicId>,
+    /// The losses that this backup or an earlier one has found, until their times are pruned.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub missed: Vec<Missed>,
     pub settings: Settings,
 }
 
@@ -133,22 +136,31 @@ impl Manifest {
         if envelope.cluster_id != cluster_id || manifest.time_ms != time_ms {
             return Err("is swapped: it belongs to another cluster or time".to_owned());
         }
-        let is_possible = |topic: &Topic| {
-            topic
-                .name
-                .chars()
+        let is_name = |name: &str| {
+            name.chars()
                 .all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c))
+        };
+        let is_loss =
+            |it: &Missed| is_name(&it.topic) && (0..it.offsets.end).contains(&it.offsets.start);
+        let is_possible = |topic: &Topic| {
+            is_name(&topic.name)
                 && [0, topic.since_ms, topic.until_ms, time_ms].is_sorted()
                 && topic
                     .partitions
                     .iter()
                     .all(|marks| [0, marks.start, marks.end].is_sorted())
         };
-        if manifest.topics.iter().all(is_possible) {
+        if manifest.topics.iter().all(is_possible) && manifest.missed.iter().all(is_loss) {
             Ok(manifest)
         } else {
             Err("describes an invalid topic".to_owned())
         }
+    }
+
+    /// Returns the sentence that says why this backup has left out the topic.
+    pub(crate) fn lack_of(&self, topic: &str) -> Option<&String> {
+        let mut lacks = self.lacks.iter();
+        lacks.find(|lack| lack.split(' ').next() == Some(topic))
     }
 
     /// Returns the topics that this backup itself covers, excluding those carried over from earlier
@@ -168,7 +180,7 @@ impl Manifest {
         all
     }
 
-    /// Merges in the topics of an earlier manifest. Returns whether this manifest changed.
+    /// Merges in the topics and losses of an earlier manifest. Returns whether this manifest changed.
     pub(crate) fn carry(&mut self, earlier: &Manifest) -> bool {
         let before = std::mem::take(&mut self.topics);
         let mut all = BTreeMap::new();
@@ -192,6 +204,7 @@ impl Manifest {
             .map(|it| it.id)
             .filter(|id| earlier.diverged.contains(id));
         self.diverged.extend(open);
-        self.topics != before || self.diverged.len() != count
+        let has_missed_more = self.add_missed(earlier.missed.iter().cloned());
+        has_missed_more || self.topics != before || self.diverged.len() != count
     }
 }
