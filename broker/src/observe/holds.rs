@@ -11,11 +11,13 @@ use ottla_protocol::health::{self, Problem};
 use ottla_protocol::types::Offset;
 use ottla_replica::deletion::Guards;
 use ottla_replica::partition::Partition;
+use ottla_service::CopyKind;
 
 use crate::broker::Broker;
 
 pub(crate) fn archive_sample(broker: &Broker) -> ArchiveSample {
     let mut sample = broker.replicas.hold.sample();
+    sample.failures = broker.copies.failures(CopyKind::Backup);
     if broker.config.archive.url.is_some() {
         sample.lag_records = lag_records(broker, |guards| guards.archive);
     }

@@ -109,9 +109,10 @@ pub const MOVED: &[(&str, &str)] = &[
         "ottla_broker::start::couriers",
         "ottla_server::inter_broker",
     ),
+    ("ottla_archive::keeper::trouble", "ottla_service::board"),
     (
-        "ottla_archive::keeper::trouble",
         "ottla_archive::archiver::failure_log",
+        "ottla_service::board",
     ),
     (
         "ottla_broker::connection::gate",

@@ -1,34 +1,34 @@
-//! Continuous archiving. Every broker runs three threads for it, and no other thread ever waits for
-//! them.
+//! Continuous archiving. Every broker runs three jobs for it, and nothing else ever waits for them.
 //!
-//! The first thread verifies the archive's location (`location.rs`) and reports each new backup to
-//! the retention hold. On one broker it also chooses the backup times and writes the manifests
-//! (`manifest_writer.rs`). The second thread copies this broker's share of the partitions
-//! (`share.rs`), and the third prunes. Brokers communicate through the store, so a log releases
-//! only records that its own broker has seen in a manifest. If two brokers briefly take the same
-//! role, some work is done twice, which is harmless.
+//! The watcher reads the archive (`watcher.rs`), and on one broker also chooses the backup times
+//! and writes the manifests (`manifest_writer.rs`). The second job copies this broker's share of
+//! the partitions (`share.rs`), and the third prunes. Brokers communicate through the store, so a
+//! log releases only records that its own broker has seen in a manifest. If two brokers briefly
+//! take the same role, some work is done twice, which is harmless.
 
-mod failure_log;
+mod coverage;
 mod location;
 mod manifest_writer;
 mod pruner;
 mod share;
+mod status;
+mod watcher;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, mpsc};
 use std::time::Duration;
-use std::{io, thread};
 
 use ottla_client::cluster::Cluster;
-use ottla_client::error::Outcome;
+use ottla_client::error::{Error, ErrorKind, Outcome};
 use ottla_protocol::types::TopicId;
+use ottla_service::{Board, CopyKind, Failure, JobHandle, Lane};
 use ottla_store::Store;
+use parking_lot::Mutex;
 
-use crate::format::{Manifest, Topic};
-use failure_log::FailureLog;
-use location::{ArchiveLocation, Initializer};
-use manifest_writer::ManifestWriter;
-use share::{CopyRequest, Share};
+use crate::format::Topic;
+use pruner::Pruner;
+use share::{CopyJob, CopyRequest};
+use watcher::Watcher;
 
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(5);
@@ -45,11 +45,13 @@ pub trait Host: Send + Sync + 'static {
     /// and no others.
     fn release(&self, archived: &[Topic]);
     fn count_copied(&self, size_bytes: u64);
-    fn count_failure(&self);
 }
 
 /// A snapshot of the configuration and metadata.
+#[derive(Default)]
 pub struct View {
+    /// The wall clock time of the snapshot.
+    pub time_ms: i64,
     pub node_id: i32,
     pub cluster_id: Arc<str>,
     /// The broker that writes manifests.
@@ -66,6 +68,10 @@ pub struct View {
 }
 
 impl View {
+    fn is_manifest_writer(&self) -> bool {
+        self.manifest_writer == self.node_id
+    }
+
     /// The interval between two polls of the store.
     fn poll_interval(&self) -> Duration {
         (self.interval / 10).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)
@@ -76,9 +82,12 @@ pub struct Placement {
     pub topic: Arc<str>,
     pub topic_id: TopicId,
     pub partition: i32,
-    pub leader: Option<i32>,
-    /// The followers that are alive and in the ISR, in assignment order.
-    pub followers: Vec<i32>,
+    /// The broker that copies the partition. It is `None` while the partition has no leader.
+    pub copier: Option<i32>,
+    /// Whether this broker has a replica in the ISR.
+    pub is_in_sync: bool,
+    /// The leader epoch of the last election that may have truncated the log.
+    pub unsafe_epoch: Option<i32>,
 }
 
 type PartitionId = (TopicId, i32);
@@ -86,13 +95,6 @@ type PartitionId = (TopicId, i32);
 impl Placement {
     fn id(&self) -> PartitionId {
         (self.topic_id, self.partition)
-    }
-
-    /// Returns the broker that copies this partition. Replica assignment spreads first followers
-    /// over the brokers as evenly as it spreads leaders.
-    fn copier(&self) -> Option<i32> {
-        let leader = self.leader?;
-        Some(self.followers.first().copied().unwrap_or(leader))
     }
 }
 
@@ -105,114 +107,53 @@ pub struct LocalLog {
     pub archived_end: Option<i64>,
 }
 
-/// Archives until it is dropped. Its threads are not joined: a mount may hang forever, and
-/// interrupting the work at any point leaves a consistent archive.
-pub struct Archiver(Arc<Shared>);
+/// Archives until it is dropped. Interrupting the work at any point leaves a consistent archive.
+pub struct Archiver {
+    shared: Arc<Shared>,
+    jobs: Vec<Arc<JobHandle>>,
+}
 
 struct Shared {
     host: Box<dyn Host>,
     store: Store,
-    stopping: AtomicBool,
-}
-
-impl Shared {
-    fn is_running(&self) -> bool {
-        !self.stopping.load(Ordering::Acquire)
-    }
+    board: Board,
+    /// The work of the last poll, until the copier takes it.
+    request: Mutex<Option<CopyRequest>>,
+    is_stopped: AtomicBool,
 }
 
 impl Archiver {
-    pub fn start(store: Store, host: impl Host) -> io::Result<Archiver> {
-        let archiver = Archiver(Arc::new(Shared {
+    pub fn start(store: Store, board: &Board, host: impl Host) -> Archiver {
+        let shared = Arc::new(Shared {
             host: Box::new(host),
             store,
-            stopping: AtomicBool::new(false),
-        }));
-        let (requests, taken) = mpsc::sync_channel(0);
-        let named = |name: &str| thread::Builder::new().name(name.to_owned());
-        let shared = Arc::clone(&archiver.0);
-        named("archive-copy").spawn(move || Share::run(&shared, &taken))?;
-        let shared = Arc::clone(&archiver.0);
-        named("archive").spawn(move || watch(&shared, &requests))?;
-        let shared = Arc::clone(&archiver.0);
-        named("archive-prune").spawn(move || pruner::run(&shared))?;
-        Ok(archiver)
+            board: board.clone(),
+            request: Mutex::default(),
+            is_stopped: AtomicBool::new(false),
+        });
+        let lane = |name| Lane::new(name, 1);
+        let duty = |duty| board.reporter(CopyKind::Backup, duty, "");
+        let copier = CopyJob::new(&shared);
+        let copier = Arc::new(lane("archive-copy").start(duty("copying to the archive"), copier));
+        let watcher = Watcher::new(&shared, Arc::downgrade(&copier));
+        let watcher = lane("archive").start(duty("reaching the archive"), watcher);
+        let pruner = lane("archive-prune").start(duty("pruning the archive"), Pruner::new(&shared));
+        let jobs = vec![copier, Arc::new(watcher), Arc::new(pruner)];
+        Archiver { shared, jobs }
     }
 }
 
 impl Drop for Archiver {
     fn drop(&mut self) {
-        self.0.stopping.store(true, Ordering::Release);
-        self.0.store.cancel();
+        // The jobs stop first, so that they do not report their cancelled requests.
+        self.shared.is_stopped.store(true, Ordering::Release);
+        self.jobs.clear();
+        self.shared.store.cancel();
     }
 }
 
-fn watch(shared: &Shared, requests: &mpsc::SyncSender<CopyRequest>) {
-    let mut known = ArchiveState::default();
-    let mut manifest_writer = None;
-    let mut reaching = FailureLog::new("reaching the archive");
-    let mut writing = FailureLog::new("writing backups");
-    while shared.is_running() {
-        let Some(view) = shared.host.view() else {
-            thread::sleep(POLL_INTERVAL_MIN);
-            continue;
-        };
-        if known.archive_id != view.archive_id {
-            shared.host.release(&[]);
-            known = ArchiveState::default();
-            manifest_writer = None;
-            known.archive_id.clone_from(&view.archive_id);
-        }
-        if view.manifest_writer != view.node_id {
-            manifest_writer = None;
-        }
-        if let Some(request) = reaching.note(shared, known.poll(shared, &view)) {
-            let location = Arc::clone(&request.location);
-            // If the copy thread is still busy, drop the request. It gets a newer one after a later
-            // poll.
-            let _ = requests.try_send(request);
-            if view.manifest_writer == view.node_id {
-                let manifest_writer: &mut ManifestWriter = manifest_writer.get_or_insert_default();
-                let step = manifest_writer.step(&*shared.host, &view, &location, &known.backup);
-                writing.note(shared, step);
-            }
-        }
-        thread::sleep(view.poll_interval());
-    }
-}
-
-/// What this broker has read from the archive that the cluster metadata names.
-#[derive(Default)]
-struct ArchiveState {
-    archive_id: Option<String>,
-    /// The verified location. `None` after a failure.
-    location: Option<Arc<ArchiveLocation>>,
-    backup: Manifest,
-    initializer: Initializer,
-}
-
-impl ArchiveState {
-    fn poll(&mut self, shared: &Shared, view: &View) -> Outcome<Option<CopyRequest>> {
-        let Some(id) = &view.archive_id else {
-            return self.initializer.step(shared, view).map(|()| None);
-        };
-        let is_new = self.location.is_none();
-        let location = match self.location.take() {
-            Some(location) => location.check().map(|()| location)?,
-            None => Arc::new(ArchiveLocation::open(&shared.store, &view.cluster_id, id)?),
-        };
-        let backup_marker = location.backup_marker()?;
-        if is_new || backup_marker.backup_ms > self.backup.time_ms {
-            self.backup = location.catalog.last_intact(i64::MAX)?;
-            shared.host.release(&self.backup.topics);
-        }
-        self.location = Some(Arc::clone(&location));
-        let wanted = backup_marker.wanted.into_iter().collect();
-        let renewed = backup_marker.renewed.into_iter().collect();
-        Ok(Some(CopyRequest {
-            location,
-            wanted,
-            renewed,
-        }))
-    }
+fn failure(error: Error) -> Failure {
+    let is_denied = error.kind == ErrorKind::AccessDenied && error.code.is_some();
+    let hint = "the brokers archive as their own principal: add that principal to super.users";
+    Failure::from(if is_denied { error.hint(hint) } else { error })
 }

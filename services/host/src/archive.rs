@@ -8,13 +8,15 @@ use ottla_archive::format::Topic;
 use ottla_client::cluster::Cluster;
 use ottla_client::error::Error;
 use ottla_config::memory::Budget;
+use ottla_controller::Service;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
+use ottla_service::{Board, pick_owner};
 use ottla_store::Store;
 
 use crate::local_broker::LocalBroker;
 
-pub(crate) fn start(store: Store, local: &Arc<LocalBroker>) -> std::io::Result<Archiver> {
-    Archiver::start(store, BrokerHost(Arc::clone(local)))
+pub(crate) fn start(store: Store, board: &Board, local: &Arc<LocalBroker>) -> Archiver {
+    Archiver::start(store, board, BrokerHost(Arc::clone(local)))
 }
 
 struct BrokerHost(Arc<LocalBroker>);
@@ -33,27 +35,40 @@ impl Host for BrokerHost {
             return None;
         }
         let archive = &config.archive;
+        let me = broker.node_id;
+        let mut able = image.able_brokers(Service::Archive);
+        // The metadata may not show yet that this broker has an archive.
+        if able.is_empty() {
+            able.push(me);
+        }
+        let hold = &broker.replicas.hold;
         let mut partitions = Vec::new();
         for topic in image
             .topics
             .iter()
-            .filter(|one| broker.replicas.hold.is_archived(&one.name))
+            .filter(|one| hold.is_archived(&one.name))
         {
             partitions.extend((0..).zip(&topic.partitions).map(|(partition, one)| {
-                let follows = |id: &&_| **id != one.leader && one.isr.contains(id) && is_alive(id);
+                // Replica assignment spreads first followers as evenly as it spreads leaders.
+                let follows = |id: &BrokerId| *id != one.leader && one.isr.contains(id);
+                let preferred = one.replicas.iter().copied().filter(follows);
+                let copier = pick_owner(preferred.chain([one.leader]), &able);
+                let election = image.topics.last_unsafe_election(topic.id, partition);
                 Placement {
                     topic: Arc::clone(&topic.name),
                     topic_id: topic.id,
                     partition,
-                    leader: is_alive(&one.leader).then_some(one.leader.0),
-                    followers: one.replicas.iter().filter(follows).map(|id| id.0).collect(),
+                    copier: copier.filter(|_| is_alive(&one.leader)).map(|id| id.0),
+                    is_in_sync: one.leader == me || one.isr.contains(&me),
+                    unsafe_epoch: election.map(|election| election.leader_epoch.0),
                 }
             }));
         }
         Some(View {
-            node_id: broker.node_id.0,
+            time_ms: broker.clock.wall_ms(),
+            node_id: me.0,
             cluster_id: Arc::clone(&image.cluster_id),
-            manifest_writer: image.brokers.alive().map(|one| one.id.0).min()?,
+            manifest_writer: pick_owner([], &able)?.0,
             archive_id: archive.id.clone(),
             interval: archive.interval,
             keep: archive.keep,
@@ -94,12 +109,6 @@ impl Host for BrokerHost {
         if let Some(broker) = self.0.get() {
             let hold = &broker.replicas.hold;
             hold.count(|counted| counted.copied_bytes += size_bytes);
-        }
-    }
-
-    fn count_failure(&self) {
-        if let Some(broker) = self.0.get() {
-            broker.replicas.hold.count(|counted| counted.failures += 1);
         }
     }
 }

@@ -79,7 +79,7 @@ impl Copies {
             return Ok(());
         }
         if let Some(store) = self.stores.archive.take() {
-            self.archiver = Some(archive::start(store, &self.local)?);
+            self.archiver = Some(archive::start(store, &broker.copies, &self.local));
         }
         if let Some(tables) = self.stores.tables.take() {
             let catalog = self.stores.catalog.take();

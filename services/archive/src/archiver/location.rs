@@ -1,13 +1,11 @@
 //! The archive that this cluster writes to, which its [`Marker`] identifies.
 
-use std::time::SystemTime;
-
 use ottla_client::configuration::{self, Resource};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
-use ottla_client::values::epoch_ms;
 use ottla_store::{Marker, Store};
 use serde::{Deserialize, Serialize};
 
+use super::coverage::Coverage;
 use super::{PartitionId, Shared, View};
 use crate::catalog::Catalog;
 use crate::format::SIZE_BYTES_MAX;
@@ -17,8 +15,8 @@ const BACKUP_MARKER: &str = "keeper/bulletin.json";
 /// reports an error.
 const MARK_POLLS: u32 = 60;
 
-/// The message from the manifest writer to the other brokers. It only signals when to act: a stale,
-/// lost or unreadable marker delays a backup but cannot corrupt one.
+/// The message from the manifest writer to the other brokers. A stale, lost or unreadable marker
+/// delays a backup but cannot corrupt one.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct BackupMarker {
     pub(super) backup_ms: i64,
@@ -27,6 +25,11 @@ pub(super) struct BackupMarker {
     /// The partitions that the next backup needs in a new generation.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) renewed: Vec<(PartitionId, u32)>,
+    /// The last time at which the next backup was waiting for a first copy that had not stalled.
+    #[serde(default)]
+    pub(super) first_copy_ms: i64,
+    #[serde(default)]
+    pub(super) coverage: Option<Coverage>,
 }
 
 pub(super) struct ArchiveLocation {
@@ -74,7 +77,7 @@ pub(super) struct Initializer {
 
 impl Initializer {
     pub(super) fn step(&mut self, shared: &Shared, view: &View) -> Outcome {
-        if view.manifest_writer == view.node_id {
+        if view.is_manifest_writer() {
             return self.write_mark_file(shared, view);
         }
         if self.polls < MARK_POLLS {
@@ -94,7 +97,7 @@ impl Initializer {
     }
 
     fn write_mark_file(&mut self, shared: &Shared, view: &View) -> Outcome {
-        let new_id = || format!("{}-{}", epoch_ms(SystemTime::now()), view.node_id);
+        let new_id = || format!("{}-{}", ottla_platform::wall_ms(), view.node_id);
         let id = self.id.get_or_insert_with(new_id);
         let archive = shared.store.url();
         Catalog::open_for(shared.store.clone(), &view.cluster_id)?;

@@ -3,12 +3,16 @@
 //! that is offline or makes no progress stays at its last backup and is reported.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_platform::{elapsed, now};
+use ottla_service::{Board, CopyKind, Reporter};
 
+use super::coverage::Coverage;
 use super::location::{ArchiveLocation, BackupMarker};
-use super::{Host, View};
+use super::{Shared, View, failure};
 use crate::backup::{Goal, Task};
 use crate::format::Manifest;
 use crate::parallel::in_parallel;
@@ -17,16 +21,34 @@ use crate::settings::Settings;
 /// The minimum time to wait for progress. Even with a short backup interval, this is long enough
 /// for other brokers to take over a dead broker's partitions.
 const STALL_TIMEOUT_MIN: Duration = Duration::from_secs(5);
+/// The longest time that a rate limit adds to it.
+const RATE_DELAY_MAX: Duration = Duration::from_secs(600);
+/// A backup usually takes no more polls than this.
+const USUAL_POLLS: u32 = 4;
 const NAMED_IN_LOG: usize = 3;
 
-#[derive(Default)]
+/// What the watcher has read in one poll.
+pub(super) struct Poll<'a> {
+    pub(super) shared: &'a Shared,
+    pub(super) view: &'a View,
+    pub(super) location: &'a ArchiveLocation,
+    pub(super) last: &'a Manifest,
+    pub(super) coverage: &'a Coverage,
+}
+
 pub(super) struct ManifestWriter {
     pending: Option<Pending>,
     taken: Option<Instant>,
+    /// The outcome of each step.
+    writing: Reporter,
+    /// Whether each backup has all topics.
+    completing: Reporter,
 }
 
 struct Pending {
     goal: Goal,
+    marker: BackupMarker,
+    announced: Instant,
     /// The number of incomplete partitions at the last poll, and the number of objects they had.
     seen: (usize, usize),
     /// How long `seen` has been unchanged, not counting time during which the store was
@@ -35,32 +57,60 @@ struct Pending {
 }
 
 impl ManifestWriter {
-    /// Advances the current backup. Returns `Some` when a complete backup has been written.
-    pub(super) fn step(
-        &mut self,
-        host: &dyn Host,
-        view: &View,
-        location: &ArchiveLocation,
-        last: &Manifest,
-    ) -> Outcome<Option<()>> {
-        let Some(pending) = &mut self.pending else {
-            if self.taken.is_none_or(|at| at.elapsed() >= view.interval) {
-                let now = Instant::now();
-                let is_first = self.taken.is_none();
-                self.pending = Some(Pending::ask(host, view, location, last, is_first)?);
-                self.taken = Some(now);
-            }
-            return Ok(None);
-        };
-        if pending.must_wait(view, location, last)? {
-            return Ok(None);
+    pub(super) fn new(board: &Board) -> ManifestWriter {
+        ManifestWriter {
+            pending: None,
+            taken: None,
+            writing: board.reporter(CopyKind::Backup, "writing backups", ""),
+            completing: board.reporter(CopyKind::Backup, "completing backups", ""),
         }
-        pending.goal.confirm_logs(&mut host.connect()?)?;
-        let manifest = &pending.goal.manifest;
+    }
+
+    /// Advances the current backup.
+    pub(super) fn step(&mut self, poll: &Poll<'_>) {
+        let outcome = self.advance(poll);
+        if !poll.shared.is_stopped.load(Ordering::Acquire) {
+            report(&self.writing, outcome);
+        }
+    }
+
+    fn advance(&mut self, poll: &Poll<'_>) -> Outcome {
+        let Poll {
+            view,
+            location,
+            last,
+            ..
+        } = *poll;
+        let Some(pending) = &mut self.pending else {
+            if self.taken.is_none_or(|at| elapsed(at) >= view.interval) {
+                let began = now();
+                self.pending = Some(Pending::ask(poll, self.taken.is_none())?);
+                self.taken = Some(began);
+            }
+            return Ok(());
+        };
+        if pending.must_wait(poll)? {
+            return Ok(());
+        }
+        let goal = &mut pending.goal;
+        goal.confirm_logs(&mut poll.shared.host.connect()?)?;
+        let coverage = pending.marker.coverage.as_ref().unwrap_or(poll.coverage);
+        let usual = view.poll_interval() * USUAL_POLLS;
+        let is_goal_old = self.taken.is_some_and(|at| elapsed(at) > usual);
+        goal.record_losses(&location.catalog, &coverage.facts(view, is_goal_old))?;
+        let manifest = &goal.manifest;
         location.check()?;
-        location.catalog.publish(manifest.clone())?;
+        match location.catalog.publish(manifest.clone()) {
+            // A prune has passed the backup's time, so no later attempt can publish it.
+            Err(error) if error.reason == Reason::BackupIncomplete => {
+                self.pending = None;
+                return Err(error);
+            }
+            published => published?,
+        }
         location.announce(&BackupMarker {
             backup_ms: manifest.time_ms,
+            coverage: Some(coverage.clone()),
             ..BackupMarker::default()
         })?;
         for lack in &manifest.settings.lacks {
@@ -68,23 +118,33 @@ impl ManifestWriter {
                 tracing::warn!("backups are incomplete: they have {lack}");
             }
         }
-        let completeness = completeness(&manifest.lacks);
+        report(&self.completing, completeness(&manifest.lacks));
         self.pending = None;
-        completeness.map(Some)
+        Ok(())
+    }
+}
+
+fn report(reporter: &Reporter, outcome: Outcome) {
+    match outcome {
+        Ok(()) => reporter.succeeded(),
+        Err(error) => {
+            reporter.failed(failure(error), now());
+        }
     }
 }
 
 impl Pending {
-    fn ask(
-        host: &dyn Host,
-        view: &View,
-        location: &ArchiveLocation,
-        last: &Manifest,
-        is_first: bool,
-    ) -> Outcome<Pending> {
+    fn ask(poll: &Poll<'_>, is_first: bool) -> Outcome<Pending> {
+        let Poll {
+            view,
+            location,
+            last,
+            ..
+        } = *poll;
         let topics = BTreeSet::from_iter(view.partitions.iter().map(|one| &*one.topic));
-        let mut cluster = host.connect()?;
+        let mut cluster = poll.shared.host.connect()?;
         let mut goal = Goal::now(&mut cluster, &|topic| topics.contains(topic), true)?;
+        let coverage = poll.coverage.next(view, &goal, last);
         goal.check_continuity(&mut cluster, &location.catalog, is_first)?;
         let Manifest {
             settings, lacks, ..
@@ -102,15 +162,18 @@ impl Pending {
         wanted.retain(|(id, end)| {
             goal.renewed.contains_key(id) || *end > before.get(id).map_or(0, |marks| marks.end)
         });
-        let renewed = Vec::from_iter(goal.renewed.clone());
-        let backup_ms = last.time_ms;
-        location.announce(&BackupMarker {
-            backup_ms,
+        let marker = BackupMarker {
+            backup_ms: last.time_ms,
             wanted,
-            renewed,
-        })?;
+            renewed: Vec::from_iter(goal.renewed.clone()),
+            first_copy_ms: 0,
+            coverage: Some(coverage),
+        };
+        location.announce(&marker)?;
         Ok(Pending {
             goal,
+            marker,
+            announced: now(),
             seen: (0, 0),
             idle: Duration::ZERO,
         })
@@ -118,12 +181,13 @@ impl Pending {
 
     /// Returns whether the backup must keep waiting. Leaves out the topics for which waiting cannot
     /// help.
-    fn must_wait(
-        &mut self,
-        view: &View,
-        location: &ArchiveLocation,
-        last: &Manifest,
-    ) -> Outcome<bool> {
+    fn must_wait(&mut self, poll: &Poll<'_>) -> Outcome<bool> {
+        let Poll {
+            view,
+            location,
+            last,
+            ..
+        } = *poll;
         let missing = self.goal.unreached(&location.catalog)?;
         let seen = (missing.len(), objects_towards(&missing, location, last)?);
         self.idle = if std::mem::replace(&mut self.seen, seen) == seen {
@@ -131,15 +195,21 @@ impl Pending {
         } else {
             Duration::ZERO
         };
-        let copiers = view.partitions.iter().map(|one| (one.id(), one.copier()));
+        let copiers = view.partitions.iter().map(|one| (one.id(), one.copier));
         let copiers = BTreeMap::from_iter(copiers);
+        let backed_up = BTreeSet::from_iter(last.topics.iter().map(|topic| topic.id));
+        let is_whole_log = |it: &Task| {
+            !backed_up.contains(&it.topic_id) || self.goal.renewed.contains_key(&it.of())
+        };
+        let is_first_copy = missing.iter().any(is_whole_log);
+        let stall_timeout = stall_timeout(view, is_first_copy);
         let mut must_wait = false;
         for task in missing {
             let partition = task.partition;
             let why = match copiers.get(&task.of()) {
                 None => "the topic was deleted or excluded before it was copied".to_owned(),
                 Some(None) => format!("partition {partition} has no leader"),
-                Some(Some(broker)) if self.idle >= view.interval.max(STALL_TIMEOUT_MIN) => {
+                Some(Some(broker)) if self.idle >= stall_timeout => {
                     format!("broker {broker} has not copied partition {partition}")
                 }
                 Some(Some(_)) => {
@@ -149,8 +219,21 @@ impl Pending {
             };
             self.goal.leave_out(task.topic_id, &why);
         }
+        if must_wait && is_first_copy && elapsed(self.announced) >= view.interval {
+            self.marker.first_copy_ms = ottla_platform::wall_ms();
+            location.announce(&self.marker)?;
+            self.announced = now();
+        }
         Ok(must_wait)
     }
+}
+
+/// Progress shows only as new objects, and a copier may fill half of its memory before it stores
+/// one. With a rate limit, that takes a while in a first copy.
+fn stall_timeout(view: &View, is_first_copy: bool) -> Duration {
+    let rate = view.max_bytes_per_second.filter(|_| is_first_copy);
+    let seconds = rate.map_or(0, |rate| view.memory_bytes as u64 / 2 / rate.max(1));
+    view.interval.max(STALL_TIMEOUT_MIN) + Duration::from_secs(seconds).min(RATE_DELAY_MAX)
 }
 
 /// Counts the objects between the last backup and the end offsets of the tasks.

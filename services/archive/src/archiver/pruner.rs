@@ -1,54 +1,78 @@
 //! Prunes the archive periodically, on the broker that writes manifests.
 
-use std::thread;
-use std::time::{Duration, Instant, SystemTime};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use ottla_client::error::{Outcome, Reason};
-use ottla_client::values::epoch_ms;
+use ottla_platform::{elapsed, now, wall_ms};
+use ottla_service::{Context, Failure, FailureKind, Job, Next};
 
-use super::failure_log::FailureLog;
 use super::location::ArchiveLocation;
-use super::{POLL_INTERVAL_MAX, Shared, View};
+use super::{POLL_INTERVAL_MAX, Shared, View, failure};
 use crate::prune::prune;
 
 /// The number of prunes per retention period. It is limited because a prune lists every partition.
 const PRUNES_PER_RETENTION_PERIOD: u32 = 30;
 
-pub(super) fn run(shared: &Shared) {
-    let mut failure_log = FailureLog::new("pruning the archive");
-    let mut last = None::<Instant>;
-    while shared.is_running() {
-        let view = shared.host.view();
-        if let Some(view) = view
-            .as_ref()
-            .filter(|view| view.manifest_writer == view.node_id)
-            && let Some(keep) = view.keep
-            && last.is_none_or(|at| {
-                at.elapsed() >= view.interval.max(keep / PRUNES_PER_RETENTION_PERIOD)
-            })
+pub(super) struct Pruner {
+    shared: Arc<Shared>,
+    /// When the last successful prune began.
+    last: Option<Instant>,
+    retry_delay_max: Duration,
+}
+
+impl Job for Pruner {
+    fn step(&mut self, _: &Context) -> Result<Next, Failure> {
+        let Some(view) = self.shared.host.view() else {
+            return Ok(Next::Idle(POLL_INTERVAL_MAX));
+        };
+        let period = |keep: Duration| view.interval.max(keep / PRUNES_PER_RETENTION_PERIOD);
+        if let Some(keep) = view.keep.filter(|_| view.is_manifest_writer())
+            && self.last.is_none_or(|at| elapsed(at) >= period(keep))
         {
-            last = Some(Instant::now());
-            failure_log.note(shared, step(shared, view, keep));
+            let began = now();
+            self.retry_delay_max = view.interval;
+            // A broker that may not delete can still write backups, so it keeps its work.
+            self.prune(&view, keep).map_err(|error| Failure {
+                kind: FailureKind::Transient,
+                ..failure(error)
+            })?;
+            self.last = Some(began);
         }
-        thread::sleep(view.map_or(POLL_INTERVAL_MAX, |view| view.poll_interval()));
+        Ok(Next::Succeeded(view.poll_interval()))
+    }
+
+    fn retry_delay_max(&self) -> Duration {
+        self.retry_delay_max
     }
 }
 
-fn step(shared: &Shared, view: &View, keep: Duration) -> Outcome<Option<()>> {
-    let Some(id) = &view.archive_id else {
-        return Ok(None);
-    };
-    let location = ArchiveLocation::open(&shared.store, &view.cluster_id, id)?;
-    let from_ms = SystemTime::now().checked_sub(keep).map_or(0, epoch_ms);
-    let report = match prune(&location.catalog, from_ms, false) {
-        Err(error) if error.reason == Reason::NoArchive => return Ok(None),
-        report => report?,
-    };
-    if report.objects > 0 {
-        let backups = report.backups;
-        let objects = report.objects;
-        let size_bytes = report.size_bytes;
-        tracing::info!(backups, objects, size_bytes, "pruned the archive");
+impl Pruner {
+    pub(super) fn new(shared: &Arc<Shared>) -> Pruner {
+        Pruner {
+            shared: Arc::clone(shared),
+            last: None,
+            retry_delay_max: POLL_INTERVAL_MAX,
+        }
     }
-    Ok(Some(()))
+
+    fn prune(&self, view: &View, keep: Duration) -> Outcome {
+        let Some(id) = &view.archive_id else {
+            return Ok(());
+        };
+        let location = ArchiveLocation::open(&self.shared.store, &view.cluster_id, id)?;
+        let keep_ms = i64::try_from(keep.as_millis()).unwrap_or(i64::MAX);
+        let from_ms = wall_ms().saturating_sub(keep_ms).max(0);
+        let report = match prune(&location.catalog, from_ms, false) {
+            Err(error) if error.reason == Reason::NoArchive => return Ok(()),
+            report => report?,
+        };
+        if report.objects > 0 {
+            let backups = report.backups;
+            let objects = report.objects;
+            let size_bytes = report.size_bytes;
+            tracing::info!(backups, objects, size_bytes, "pruned the archive");
+        }
+        Ok(())
+    }
 }

@@ -2,14 +2,15 @@
 //! offset, and from which replica.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, mpsc};
-use std::time::Instant;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_platform::now;
+use ottla_service::{Context, Failure, Job, Next};
 
-use super::failure_log::FailureLog;
 use super::location::ArchiveLocation;
-use super::{LocalLog, PartitionId, Placement, Shared, View};
+use super::{LocalLog, PartitionId, Placement, Shared, View, failure};
 use crate::backup::{Copier, Task};
 
 /// A partition with this many uncopied bytes is copied without waiting for the next backup.
@@ -21,51 +22,74 @@ pub(super) struct CopyRequest {
     pub(super) renewed: BTreeMap<PartitionId, u32>,
 }
 
+/// Takes a step whenever the watcher has left a request.
+pub(super) struct CopyJob {
+    shared: Arc<Shared>,
+    share: Option<Share>,
+}
+
 /// The copier's cached knowledge of the store. It is discarded whenever the store fails.
-pub(super) struct Share {
+struct Share {
     location: Arc<ArchiveLocation>,
     copier: Copier,
     /// The offset up to which each partition is copied, and since when.
     stored: BTreeMap<PartitionId, (i64, Instant)>,
+    /// Whether a local replica had uncopied records at the last request.
+    is_behind: bool,
+}
+
+impl CopyJob {
+    pub(super) fn new(shared: &Arc<Shared>) -> CopyJob {
+        let shared = Arc::clone(shared);
+        CopyJob {
+            shared,
+            share: None,
+        }
+    }
+}
+
+impl Job for CopyJob {
+    fn step(&mut self, context: &Context) -> Result<Next, Failure> {
+        let shared = &*self.shared;
+        let request = shared.request.lock().take();
+        let Some((request, view)) = request.and_then(|it| Some((it, shared.host.view()?))) else {
+            return Ok(Next::Idle(Duration::MAX));
+        };
+        let fits = |one: &Share| Arc::ptr_eq(&one.location, &request.location);
+        let mut share = self.share.take().filter(fits).unwrap_or_else(|| Share {
+            copier: Copier::new(request.location.catalog.clone(), None),
+            location: Arc::clone(&request.location),
+            stored: BTreeMap::new(),
+            is_behind: false,
+        });
+        let outcome = match share.due(shared, &view, &request) {
+            None if share.is_behind => Ok(Next::Idle(Duration::MAX)),
+            None => Ok(Next::Succeeded(Duration::MAX)),
+            Some(tasks) => {
+                share.copier.set_rate(view.max_bytes_per_second);
+                share.copier.set_memory(view.memory_bytes);
+                let error = share.copy(shared, &tasks, context).map_err(failure)?;
+                error.map_or(Ok(Next::Succeeded(Duration::MAX)), Err)
+            }
+        };
+        self.share = Some(share);
+        outcome.map_err(failure)
+    }
 }
 
 impl Share {
-    pub(super) fn run(shared: &Shared, requests: &mpsc::Receiver<CopyRequest>) {
-        let mut failure_log = FailureLog::new("copying to the archive");
-        let mut kept: Option<Share> = None;
-        for request in requests {
-            let Some(view) = shared.host.view() else {
-                continue;
-            };
-            let fits = |one: &Share| Arc::ptr_eq(&one.location, &request.location);
-            let mut share = kept.take().filter(fits).unwrap_or_else(|| Share {
-                copier: Copier::new(request.location.catalog.clone(), None),
-                location: Arc::clone(&request.location),
-                stored: BTreeMap::new(),
-            });
-            let Some(tasks) = share.due(shared, &view, &request) else {
-                kept = Some(share);
-                continue;
-            };
-            share.copier.set_rate(view.max_bytes_per_second);
-            share.copier.set_memory(view.memory_bytes);
-            let copied = share.copy(shared, &tasks);
-            kept = copied.is_ok().then_some(share);
-            let outcome = copied.and_then(|error| error.map_or(Ok(Some(())), Err));
-            failure_log.note(shared, outcome);
-        }
-    }
-
     /// Returns a task for every partition that this broker copies, so that the copier keeps its
     /// state for all of them. Returns `None` if no partition has anything to copy.
     fn due(&mut self, shared: &Shared, view: &View, request: &CopyRequest) -> Option<Vec<Task>> {
         let before = std::mem::take(&mut self.stored);
-        let now = Instant::now();
+        let now = now();
+        self.is_behind = false;
         let mut tasks = Vec::new();
         let mut is_due = false;
-        let is_mine = |one: &&Placement| one.copier() == Some(view.node_id);
+        let is_mine = |one: &&Placement| one.copier == Some(view.node_id);
         for one in view.partitions.iter().filter(is_mine) {
-            let log = shared.host.log(one);
+            // Without an in-sync replica, this broker copies from the leader when a backup asks.
+            let log = shared.host.log(one).filter(|_| one.is_in_sync);
             let archived_end = log.as_ref().and_then(|log| log.archived_end);
             let (stored, since) = before.get(&one.id()).copied().unwrap_or((0, now));
             // A log that was truncated may end below the archive. An end of 0 copies nothing.
@@ -77,6 +101,7 @@ impl Share {
             let stored = copied.max(archived_end.unwrap_or(0));
             let idle_end = within_log(stored);
             let has_new_records = log.as_ref().is_some_and(|log| log.high_watermark > stored);
+            self.is_behind |= has_new_records;
             let since = if has_new_records { since } else { now };
             self.stored.insert(one.id(), (copied, since));
             // Copy even when no backup requests it: the manifest writer may be failing, or another
@@ -113,7 +138,12 @@ impl Share {
     }
 
     /// Runs the tasks. Returns the first error that affected only a single partition, if any.
-    fn copy(&mut self, shared: &Shared, tasks: &[Task]) -> Outcome<Option<Error>> {
+    fn copy(
+        &mut self,
+        shared: &Shared,
+        tasks: &[Task],
+        context: &Context,
+    ) -> Outcome<Option<Error>> {
         let mut cluster = shared.host.connect()?;
         let mut counted = 0;
         let mut count = |size_bytes: u64| {
@@ -122,7 +152,7 @@ impl Share {
         };
         let copied = self.copier.copy(&mut cluster, tasks, &mut |progress| {
             count(progress.size_bytes);
-            shared.is_running()
+            !context.is_stopped()
         })?;
         count(copied.iter().map(|one| one.size_bytes).sum());
         self.location.check()?;
@@ -135,7 +165,7 @@ impl Share {
                 .get_mut(&task.of())
                 .filter(|it| it.0 != copied.end)
             {
-                *stored = (copied.end, Instant::now());
+                *stored = (copied.end, now());
             }
             holes.extend(copied.holes.iter().map(|hole| format!("{name}: {hole}")));
             first_error = first_error.or_else(|| Some(not_copied(&name, copied.error?)));

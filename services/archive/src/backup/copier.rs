@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use ottla_client::cluster::Cluster;
-use ottla_client::error::{Outcome, Reason};
+use ottla_client::error::{Error, Outcome, Reason};
 use ottla_client::mirror::{BatchRange, Limits};
 use ottla_platform::{Scope, ScopedThread, elapsed, now};
 use ottla_protocol::types::TopicId;

@@ -41,11 +41,16 @@ struct Search<'a> {
 }
 
 impl Goal {
+    /// Returns the offset below which the partition's log may have been compacted.
+    pub(crate) fn compacted_to(&self, of: (TopicId, i32)) -> i64 {
+        self.compacted_to.get(&of).copied().unwrap_or(0)
+    }
+
     /// Adds the losses since the last backup to the manifest. Call it when the copy is complete.
     pub(crate) fn record_losses(&mut self, catalog: &Catalog, facts: &BrokerFacts) -> Outcome {
         let last = catalog.last_intact(self.manifest.time_ms)?;
         let last = BTreeMap::from_iter(last.topics.iter().map(|topic| (topic.id, topic)));
-        let mut searches = Vec::new();
+        let mut searches: Vec<Search<'_>> = Vec::new();
         for topic in &self.manifest.topics {
             let last = last.get(&topic.id).copied();
             let partitions = 0..topic.partitions.len() as i32;
@@ -67,7 +72,7 @@ impl Goal {
         let now = topic.offsets(partition);
         let before = last.map(|last| last.offsets(partition));
         let first = facts.starts.get(&of).copied();
-        let mut from = first.or(before.map(|before| before.end))?;
+        let mut from = first.or_else(|| Some(before?.end))?;
         let unsafe_epoch = facts.unsafe_epochs.get(&of).copied();
         let is_in_doubt =
             |it: &PartitionOffsets| it.leader_epoch.is_some() && it.leader_epoch < unsafe_epoch;
@@ -82,14 +87,14 @@ impl Goal {
         // The gaps that compaction has left in a mirror are those of its source.
         let is_mirror = now.leader_epoch.map(LeaderEpoch);
         let is_mirror = was_mirror || is_mirror.is_some_and(LeaderEpoch::is_of_mirror);
-        let is_held = |since_ms| last.is_none_or(|last| last.until_ms >= since_ms);
+        let is_held = |since_ms: i64| last.is_none_or(|last| last.until_ms >= since_ms);
         let settings = self.manifest.settings.topics.get(&topic.name);
         let policy = settings.and_then(|settings| settings.get("cleanup.policy"));
         let may_be_compacted = facts.held_since_ms.is_some_and(is_held)
             && !is_mirror
             && in_doubt.is_none()
             && now.end > from
-            && (self.compacted_to.get(&of).is_some_and(|to| *to > from)
+            && (self.compacted_to(of) > from
                 || facts.is_goal_old && policy.is_some_and(|it| it.contains("compact")));
         let is_needed = now.start > from || may_be_compacted;
         (is_needed && !deletes_own_records(&topic.name)).then_some(Search {

@@ -1,0 +1,218 @@
+//! Reports what the newest manifest shows: overdue backups, logs that can no longer be backed up,
+//! and losses. Every broker does so, so the reports do not depend on the manifest writer.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use ottla_client::error::Reason;
+use ottla_platform::now;
+use ottla_protocol::types::TopicId;
+use ottla_service::{Board, CopyKind, Failure, FailureKind, Loss, Reporter};
+
+use super::View;
+use crate::format::Manifest;
+
+const DUTY: &str = "backing up";
+/// A topic is overdue after two intervals and this time without a new backup.
+const GRACE: Duration = Duration::from_secs(30);
+
+pub(super) struct Status {
+    board: Board,
+    /// The time of each archived topic's newest backup, and since when this broker has known it.
+    /// Deadlines count from the latter, so a start, a new topic or another clock makes none pass.
+    backups: BTreeMap<TopicId, (i64, Instant)>,
+    interval: Duration,
+    first_copy_ms: i64,
+    /// When the interval was last changed, or a first copy was last seen to go on.
+    extended: Instant,
+    /// It is named for the topic that is due first.
+    _overdue: Option<Reporter>,
+    truncated: BTreeMap<TopicId, Reporter>,
+    losses: Reporter,
+}
+
+impl Status {
+    pub(super) fn new(board: &Board) -> Status {
+        Status {
+            board: board.clone(),
+            backups: BTreeMap::new(),
+            interval: Duration::ZERO,
+            first_copy_ms: 0,
+            extended: now(),
+            _overdue: None,
+            truncated: BTreeMap::new(),
+            losses: board.reporter(CopyKind::Backup, DUTY, ""),
+        }
+    }
+
+    /// A broker that is not part of its cluster does not read the archive, so it has no deadline.
+    pub(super) fn suspend(&mut self) {
+        self._overdue = None;
+    }
+
+    pub(super) fn update(&mut self, view: &View, backup: &Manifest, first_copy_ms: i64) {
+        let now = now();
+        if view.interval != self.interval || first_copy_ms > self.first_copy_ms {
+            self.interval = view.interval;
+            self.first_copy_ms = first_copy_ms.max(self.first_copy_ms);
+            self.extended = now;
+        }
+        let times = BTreeMap::from_iter(backup.topics.iter().map(|it| (it.id, it.until_ms)));
+        let before = std::mem::take(&mut self.backups);
+        let mut truncated = std::mem::take(&mut self.truncated);
+        let mut oldest = (now, "");
+        for topic in view.partitions.iter().filter(|one| one.partition == 0) {
+            let id = topic.topic_id;
+            if backup.diverged.contains(&id) {
+                let new = || report_truncated(&self.board, &topic.topic, backup);
+                let reporter = truncated.remove(&id).unwrap_or_else(new);
+                self.truncated.insert(id, reporter);
+                continue;
+            }
+            let time_ms = times.get(&id).copied().unwrap_or(0);
+            let known = before.get(&id).filter(|(known_ms, _)| *known_ms == time_ms);
+            let since = known.map_or(now, |(_, since)| *since);
+            self.backups.insert(id, (time_ms, since));
+            if since < oldest.0 || oldest.1.is_empty() {
+                oldest = (since, &*topic.topic);
+            }
+        }
+        let (since, topic) = oldest;
+        let allowed = view.interval.saturating_mul(2).saturating_add(GRACE);
+        let overdue = self.board.reporter(CopyKind::Backup, DUTY, topic);
+        overdue.set_deadline(since.max(self.extended).checked_add(allowed));
+        self._overdue = Some(overdue);
+        let losses = backup.missed.iter().map(|missed| Loss {
+            topic: missed.topic.as_str().into(),
+            topic_id: missed.topic_id,
+            partition: missed.partition,
+            offsets: missed.offsets.clone(),
+        });
+        self.losses.set_losses(losses.collect());
+    }
+}
+
+fn report_truncated(board: &Board, topic: &str, backup: &Manifest) -> Reporter {
+    let reporter = board.reporter(CopyKind::Backup, DUTY, topic);
+    let cause = backup.lack_of(topic).map(String::as_str);
+    let failure = Failure {
+        kind: FailureKind::Permanent,
+        id: Reason::LogTruncatedBelowArchive.id(),
+        cause: cause
+            .unwrap_or("the log has lost archived records")
+            .to_owned(),
+        hint: Some(
+            "keep this archive, which has the lost records, and start a new one: change \
+             ottla.archive.url, and run `ottla cluster config --reset ottla.archive.id`; or add \
+             the topic to ottla.archive.topics.exclude"
+                .to_owned(),
+        ),
+    };
+    reporter.failed(failure, now());
+    reporter
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_service::Condition;
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::archiver::Placement;
+    use crate::format::Topic;
+
+    const INTERVAL: Duration = Duration::from_secs(60);
+    const ALLOWED: Duration = Duration::from_secs(150);
+
+    fn id(name: &str) -> TopicId {
+        TopicId(Uuid::from_u128(name.as_bytes()[0].into()))
+    }
+
+    fn view(topics: &[&str]) -> View {
+        let placement = |name: &&str| Placement {
+            topic: (*name).into(),
+            topic_id: id(name),
+            partition: 0,
+            copier: Some(1),
+            is_in_sync: true,
+            unsafe_epoch: None,
+        };
+        View {
+            interval: INTERVAL,
+            partitions: topics.iter().map(placement).collect(),
+            ..View::default()
+        }
+    }
+
+    fn backup(topics: &[(&str, i64)]) -> Manifest {
+        let topic = |&(name, until_ms): &(&str, i64)| Topic {
+            id: id(name),
+            until_ms,
+            ..Topic::default()
+        };
+        Manifest {
+            topics: topics.iter().map(topic).collect(),
+            ..Manifest::default()
+        }
+    }
+
+    /// Returns a time after every earlier reading of the clock, and before every later one.
+    fn between() -> Instant {
+        let pause = || ottla_platform::sleep(Duration::from_millis(1));
+        pause();
+        let time = now();
+        pause();
+        time
+    }
+
+    fn overdue(board: &Board, at: Instant) -> Vec<String> {
+        let mut findings = board.findings(at);
+        findings.retain(|it| matches!(it.condition, Condition::Overdue(_)));
+        findings.into_iter().map(|it| it.subject.name).collect()
+    }
+
+    #[test]
+    fn the_topic_that_has_waited_longest_for_a_backup_becomes_overdue() {
+        let board = Board::default();
+        let mut status = Status::new(&board);
+        let start = between();
+        // An old backup is no cause for an alarm when the broker starts.
+        status.update(&view(&["a", "b"]), &backup(&[("a", 1), ("b", 1)]), 0);
+        assert_eq!(overdue(&board, start + ALLOWED), [""; 0]);
+
+        let due = between() + ALLOWED;
+        status.update(&view(&["a", "b", "c"]), &backup(&[("a", 2), ("b", 1)]), 0);
+        assert_eq!(overdue(&board, due), ["b"]);
+        status.update(&view(&["a", "c"]), &backup(&[("a", 2), ("b", 1)]), 0);
+        assert_eq!(overdue(&board, due), [""; 0]);
+    }
+
+    #[test]
+    fn a_first_copy_defers_the_deadline_only_while_it_goes_on() {
+        let board = Board::default();
+        let mut status = Status::new(&board);
+        let mut is_overdue_after = |first_copy_ms| {
+            let due = between() + ALLOWED;
+            status.update(&view(&["a"]), &backup(&[]), first_copy_ms);
+            !overdue(&board, due).is_empty()
+        };
+        let found = [0, 0, 5, 5, 6, 0].map(&mut is_overdue_after);
+        assert_eq!(found, [false, true, false, true, false, true]);
+    }
+
+    #[test]
+    fn a_truncated_log_is_a_permanent_failure_while_its_topic_is_archived() {
+        let board = Board::default();
+        let mut status = Status::new(&board);
+        let mut manifest = backup(&[("a", 1)]);
+        manifest.diverged.insert(id("a"));
+        status.update(&view(&["a"]), &manifest, 0);
+        status.update(&view(&["a"]), &manifest, 0);
+        let findings = board.findings(now());
+        let is_permanent = |it: &Failure| it.kind == FailureKind::Permanent;
+        assert!(matches!(&findings[0].condition, Condition::Failing(it) if is_permanent(it)));
+        assert_eq!((findings.len(), board.failures(CopyKind::Backup)), (1, 1));
+        status.update(&view(&[]), &manifest, 0);
+        assert_eq!(board.findings(now()), []);
+    }
+}

@@ -1,0 +1,144 @@
+//! Polls the archive. Each poll verifies the location, reports a new backup to the retention hold,
+//! gives the copier its work, and advances the manifest writer if this broker runs it.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use ottla_client::error::Outcome;
+use ottla_service::{Context, Failure, Job, JobHandle, Next};
+
+use super::coverage::Coverage;
+use super::location::{ArchiveLocation, BackupMarker, Initializer};
+use super::manifest_writer::{ManifestWriter, Poll};
+use super::share::CopyRequest;
+use super::status::Status;
+use super::{POLL_INTERVAL_MIN, Shared, View, failure};
+use crate::format::Manifest;
+
+pub(super) struct Watcher {
+    shared: Arc<Shared>,
+    /// A weak reference, so that a poll that hangs does not keep the copier from being stopped.
+    copier: Weak<JobHandle>,
+    known: ArchiveState,
+    poll_interval: Duration,
+}
+
+/// What this broker has read from the archive that the cluster metadata names.
+struct ArchiveState {
+    archive_id: Option<String>,
+    /// The verified location. `None` after a failure.
+    location: Option<Arc<ArchiveLocation>>,
+    backup: Manifest,
+    marker: BackupMarker,
+    /// It applies until a marker has another one.
+    first_coverage: Coverage,
+    initializer: Initializer,
+    manifest_writer: Option<ManifestWriter>,
+    status: Status,
+}
+
+impl Watcher {
+    pub(super) fn new(shared: &Arc<Shared>, copier: Weak<JobHandle>) -> Watcher {
+        Watcher {
+            shared: Arc::clone(shared),
+            copier,
+            known: ArchiveState::new(shared),
+            poll_interval: POLL_INTERVAL_MIN,
+        }
+    }
+
+    fn poll(&mut self, view: &View) -> Outcome<Next> {
+        let known = &mut self.known;
+        let Some(id) = &view.archive_id else {
+            known.initializer.step(&self.shared, view)?;
+            return Ok(Next::Idle(self.poll_interval));
+        };
+        let location = known.read(&self.shared, view, id)?;
+        *self.shared.request.lock() = Some(CopyRequest {
+            location: Arc::clone(&location),
+            wanted: known.marker.wanted.iter().copied().collect(),
+            renewed: known.marker.renewed.iter().copied().collect(),
+        });
+        if let Some(copier) = self.copier.upgrade() {
+            copier.wake();
+        }
+        if view.is_manifest_writer() {
+            let new = || ManifestWriter::new(&self.shared.board);
+            let coverage = known.marker.coverage.as_ref();
+            known.manifest_writer.get_or_insert_with(new).step(&Poll {
+                shared: &self.shared,
+                view,
+                location: &location,
+                last: &known.backup,
+                coverage: coverage.unwrap_or(&known.first_coverage),
+            });
+        }
+        Ok(Next::Succeeded(self.poll_interval))
+    }
+}
+
+impl Job for Watcher {
+    fn step(&mut self, _: &Context) -> Result<Next, Failure> {
+        let Some(view) = self.shared.host.view() else {
+            self.known.status.suspend();
+            return Ok(Next::Idle(POLL_INTERVAL_MIN));
+        };
+        self.poll_interval = view.poll_interval();
+        if self.known.archive_id.is_some() && self.known.archive_id != view.archive_id {
+            self.shared.host.release(&[]);
+            *self.shared.request.lock() = None;
+            self.known = ArchiveState::new(&self.shared);
+        }
+        self.known.archive_id.clone_from(&view.archive_id);
+        if !view.is_manifest_writer() {
+            self.known.manifest_writer = None;
+        }
+        // The deadline is set first, because the poll may hang.
+        self.known.report(&view);
+        let polled = self.poll(&view);
+        self.known.report(&view);
+        if polled.is_err() {
+            *self.shared.request.lock() = None;
+        }
+        polled.map_err(failure)
+    }
+
+    fn retry_delay_max(&self) -> Duration {
+        self.poll_interval
+    }
+}
+
+impl ArchiveState {
+    fn new(shared: &Shared) -> ArchiveState {
+        ArchiveState {
+            archive_id: None,
+            location: None,
+            backup: Manifest::default(),
+            marker: BackupMarker::default(),
+            first_coverage: Coverage::from_now(),
+            initializer: Initializer::default(),
+            manifest_writer: None,
+            status: Status::new(&shared.board),
+        }
+    }
+
+    fn read(&mut self, shared: &Shared, view: &View, id: &str) -> Outcome<Arc<ArchiveLocation>> {
+        let is_new = self.location.is_none();
+        let location = match self.location.take() {
+            Some(location) => location.check().map(|()| location)?,
+            None => Arc::new(ArchiveLocation::open(&shared.store, &view.cluster_id, id)?),
+        };
+        self.marker = location.backup_marker()?;
+        if is_new || self.marker.backup_ms > self.backup.time_ms {
+            self.backup = location.catalog.last_intact(i64::MAX)?;
+            shared.host.release(&self.backup.topics);
+        }
+        self.location = Some(Arc::clone(&location));
+        Ok(location)
+    }
+
+    fn report(&mut self, view: &View) {
+        self.status
+            .update(view, &self.backup, self.marker.first_copy_ms);
+    }
+}
