@@ -94,6 +94,24 @@ fn damage_is_named_and_mended_as_far_as_the_cluster_has_the_records() {
 }
 
 #[test]
+fn an_archive_that_has_missed_records_is_not_sound_until_their_times_are_pruned() {
+    require!(JQ);
+    let script = r#"ottla topic create t gone -p 1; put a=0 b=1; ottla topic trim t --before 1 --yes
+        create; says 0 'is sound' verify; found | is 't:0-0:removed'
+        ottla topic delete gone --yes
+        create; says 0 'not compared: .* 1 topic.*: gone' verify
+        keep=$(date +%s%3N)
+        put c=2 d=3 e=4; ottla topic trim t --before 4 --yes
+        says 0 't-0: offsets 2 to 3 were removed before' create
+        missed() { says 8 'E2064.*missed records in 1 place' verify; sed -n /sound/p said | is ''; }
+        missed; create
+        says 0 'removed 1 backup' ottla backup prune a --keep $keep
+        missed; found | is 't:2-3:removed'
+        ottla backup prune a --keep 0s; says 0 'is sound' verify"#;
+    run(&tempdir().unwrap(), script);
+}
+
+#[test]
 fn objects_of_two_writers_overlap_and_a_topic_made_anew_is_another() {
     require!(JQ);
     let script = r#"ottla topic create t -p 1; put a=1; create; put b=2; ottla backup create b

@@ -2,6 +2,8 @@
 //! that are not shared or that disappear. Logs must retain unarchived records, and any loss must be
 //! reported.
 
+mod health;
+
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::cluster::Cluster;
 use ottla_compat_tests::rust_client::{self as client, Producer, Record};
@@ -370,7 +372,15 @@ fn followers_copy_and_what_is_unshared_or_offline_stops_no_other_topic() -> Resu
 
     client::change(b, "alone", 0, "a=1")?;
     says(cluster.settings(3), "E2060")?;
-    says(cluster.settings(1), "broker 3 has not copied partition 0")?;
+    // Broker 1 takes over the copy. Broker 3 cannot see the backup, so it keeps the record.
+    let dump = format!(
+        "state dump alone -b {b} --archive {} -o ndjson",
+        shared.display()
+    );
+    until_true("the record is archived", || {
+        Ok(try_ottla(&dump)?.all().contains("\"a\""))
+    })?;
+    ensure!(metric(cluster.settings(1), COPIED)? > 0.0);
     ensure!(client::watermarks(b, "alone", 0)? == (0, 1));
     ensure!(!own.exists());
 

@@ -370,6 +370,13 @@ fn a_log_without_a_tier_that_regrows_to_its_old_end_is_left_out() -> Result<()> 
     let restore = format!("backup restore --rename t=r --at {}", regrown.time);
     let text = source.fails(3, &restore)?;
     ensure!(text.contains("t-0 has diverged"), "{text}");
+    eventually(|| {
+        let text = source.fails(8, "cluster health")?;
+        ensure!(text.contains("--reset ottla.archive.id"), "{text}");
+        Ok(())
+    })?;
+    let text = source.fails(8, "backup verify")?;
+    ensure!(text.contains("the log of t was truncated"), "{text}");
     source.restores(&first)
 }
 

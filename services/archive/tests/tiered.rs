@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Once;
 
 use ottla_archive::catalog::{Catalog, Part};
-use ottla_archive::format::{Draft, Manifest, Name, PartitionOffsets, Piece, Topic};
+use ottla_archive::format::{Draft, Kind, Manifest, Name, PartitionOffsets, Piece, Topic};
 use ottla_archive::prune::prune;
 use ottla_archive::settings::Settings;
 use ottla_archive::verify::verify;
@@ -145,6 +145,34 @@ fn a_prune_leaves_what_any_root_or_a_kept_backup_needs() {
     assert_eq!(archive.prune(), [vec![30], vec![30]]);
     let report = verify(&archive.catalog, &|_| true, &|_, _| {}).unwrap();
     assert!(report.findings.is_empty());
+}
+
+#[test]
+fn verify_finds_a_hole_between_two_kept_backups_that_no_manifest_names() {
+    let archive = Archive::new();
+    archive.back_up(NOON_MS + 1, Some(20..40));
+    let note = Name {
+        generation: 0,
+        offsets: 40..45,
+        kind: Kind::Removed,
+    };
+    for partition in [0, 1] {
+        let path = format!("{}/{note}", folder((ID, partition)));
+        archive.store.put(&path, Vec::new()).unwrap();
+        archive.put(partition, 45..50);
+    }
+    archive.back_up(NOON_MS + 2, Some(45..50));
+    let verified_after_prune = |from_ms| {
+        prune(&archive.catalog, from_ms, false).unwrap();
+        verify(&archive.catalog, &|_| true, &|_, _| {}).unwrap()
+    };
+    let report = verified_after_prune(NOON_MS + 1);
+    assert_eq!(
+        report.check("a").unwrap_err().what,
+        "a has missed records in 2 places"
+    );
+    assert_eq!(report.findings[0].place, Some(("t".to_owned(), 0, 40..45)));
+    verified_after_prune(NOON_MS + 2).check("a").unwrap();
 }
 
 #[test]

@@ -1,0 +1,169 @@
+//! Tests what health and `ottla backup verify` say about a continuous archive, and which brokers do
+//! its work.
+
+use super::*;
+use ottla_testkit::wait::eventually;
+
+/// Waits until the command exits with `code` and prints all of `words`.
+fn soon(bootstrap: &str, command: &str, code: i32, words: &[&str]) -> Result<String> {
+    eventually(|| {
+        let output = try_ottla(&format!("{command} -b {bootstrap}"))?;
+        let text = output.all();
+        let has_all = words.iter().all(|word| text.contains(word));
+        let is_expected = output.status.code() == Some(code) && has_all;
+        ensure!(is_expected, "{command}: {}: {text}", output.status);
+        Ok(text)
+    })
+}
+
+fn has_backup(bootstrap: &str, topic: &str) -> Result<()> {
+    soon(bootstrap, &format!("backup list --topics {topic}"), 0, &[]).map(drop)
+}
+
+fn is_archived(broker: &Settings) -> Result<()> {
+    until_true("all is archived", || Ok(metric(broker, LAG)? == 0.0))
+}
+
+#[test]
+fn a_hole_is_a_loss_until_it_is_pruned_unless_it_is_older_than_the_archive() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let [mount, away] = ["mount", "away"].map(|name| folder.path().join(name));
+    let settings = archiving(Settings::new(folder.path())?, mount.display())
+        .with("ottla.archive.topics.exclude", "old");
+    let broker = Broker::start(settings.clone())?;
+    let b = &broker.bootstrap().to_owned();
+    let run = |command: &str| ottla(&format!("{command} -b {b}"));
+    let fill_and_trim = |topic: &str| {
+        client::change(b, topic, 0, "a=1 b=2 c=3")?;
+        let end = client::watermarks(b, topic, 0)?.1;
+        run(&format!("topic trim {topic} --before {} --yes", end - 1))
+    };
+    run("topic create old kept -p 1")?;
+    fill_and_trim("old")?;
+    client::change(b, "kept", 0, "a=0")?;
+    is_archived(&settings)?;
+    // The brokers must have passed over the excluded topic for longer than metadata may lag.
+    let manifests = || ottla_compat_tests::tier::files(&mount.join("manifests"), "json").len();
+    let before = manifests();
+    until_true("more backups", || Ok(manifests() >= before + 5))?;
+    run("cluster config --set ottla.archive.topics.exclude=none")?;
+    has_backup(b, "old")?;
+    soon(b, "backup verify", 0, &["offsets 0 to 1", "is sound"])?;
+    soon(b, "cluster health", 0, &[])?;
+
+    std::fs::rename(&mount, &away)?;
+    soon(
+        b,
+        "cluster health",
+        8,
+        &["archive_failing", "a mount is gone"],
+    )?;
+    run("topic create new app-repartition -p 1")?;
+    for topic in ["kept", "new", "app-repartition"] {
+        fill_and_trim(topic)?;
+    }
+    // The next process must know that `new` was to be archived from its first record.
+    broker.kill()?;
+    std::fs::rename(&away, &mount)?;
+    let broker = Broker::start(settings.clone())?;
+    let places = ["kept-0 at offsets 1-2", "new-0 at offsets 0-1"];
+    soon(b, "cluster health", 8, &places)?;
+    has_backup(b, "app-repartition")?;
+    let text = soon(b, "backup verify", 8, &["missed records in 2 places"])?;
+    ensure!(!text.contains("sound"), "{text}");
+
+    let _broker = Broker::start(broker.stop()?)?;
+    let text = soon(b, "cluster health", 8, &places)?;
+    ensure!(text.contains("missed records of 2 partitions"), "{text}");
+    run("backup prune --keep 0s")?;
+    soon(b, "cluster health", 0, &[])?;
+    soon(b, "backup verify", 0, &["is sound"]).map(drop)
+}
+
+#[test]
+fn records_that_a_low_disk_compacts_before_their_backup_are_a_loss() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let [mount, away] = ["mount", "away"].map(|name| folder.path().join(name));
+    let broker = Broker::start_ours(|settings| archiving(settings, mount.display()))?;
+    let b = broker.bootstrap();
+    client::create_topic(b, "t", 1, EAGER_COMPACTION)?;
+    let is_compacted_from = |offset: i64| -> Result<bool> {
+        client::change(b, "t", 0, "a=1")?;
+        let records = client::read_to_end(b, "t", 0, &[])?;
+        Ok(records.first().is_some_and(|first| first.offset > offset))
+    };
+    until_true("archived records go", || is_compacted_from(0))?;
+    is_archived(broker.settings())?;
+    soon(b, "backup verify", 0, &["is sound"])?;
+
+    std::fs::rename(&mount, &away)?;
+    let end = client::watermarks(b, "t", 0)?.1;
+    let low = "cluster config --set ottla.disk.warning.free.bytes=1000000000000000000";
+    soon(b, low, 0, &[])?;
+    until_true("other records go", || is_compacted_from(end))?;
+    std::fs::rename(&away, &mount)?;
+    let place = format!("t-0 at offsets {end}-");
+    soon(b, "cluster health", 8, &["archive_missed_records", &place])?;
+    let cause = "were compacted before they were archived";
+    soon(b, "backup verify", 8, &[cause]).map(drop)
+}
+
+#[test]
+fn backups_are_overdue_while_the_store_hangs() -> Result<()> {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0")?;
+    let port = silent.local_addr()?.port();
+    let broker = Broker::start_ours(|settings| {
+        to_bucket(settings, port).with("ottla.archive.options", "timeout_ms=600000")
+    })?;
+    let words = ["archive_overdue", "backing up is overdue"];
+    soon(broker.bootstrap(), "cluster health", 8, &words)?;
+    ensure!(metric(broker.settings(), FAILURES)? == 0.0);
+    Ok(())
+}
+
+#[test]
+fn a_first_copy_that_its_rate_makes_slow_is_no_failure() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let broker = Broker::start_ours(|settings| {
+        archiving(settings, folder.path().display())
+            .with("ottla.archive.topics.exclude", "t")
+            .with("ottla.archive.max.bytes.per.second", 20_000)
+    })?;
+    let b = broker.bootstrap();
+    client::create_topic(b, "t", 1, &[])?;
+    // The copy stores its only object long after a backup would take it for stalled.
+    let records = vec![client::value_record(&[7; 10_000]); 20];
+    client::produce(b, "t", 0, &records, &[("batch.num.messages", "1")])?;
+    until_true("a backup", || Ok(folder.path().join("manifests").exists()))?;
+    let failures = metric(broker.settings(), FAILURES)?;
+    soon(
+        b,
+        "cluster config --set ottla.archive.topics.exclude=none",
+        0,
+        &[],
+    )?;
+    has_backup(b, "t")?;
+    ensure!(metric(broker.settings(), FAILURES)? == failures);
+    Ok(())
+}
+
+#[test]
+fn other_brokers_do_the_work_of_one_without_the_archive() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let shared = folder.path().join("archive");
+    let mut cluster = Cluster::planned_on(folder.path(), 3, Ok)?;
+    for number in [2, 3] {
+        let settings = cluster.settings(number).clone();
+        *cluster.settings_mut(number) = archiving(settings, shared.display());
+    }
+    (1..=3).try_for_each(|number| cluster.begin(number))?;
+    cluster.wait_until_ready()?;
+    let b = cluster.broker(2)?.bootstrap();
+    // Broker 1 would write the manifests, and it has the only replica.
+    create_on(b, "t", &[1])?;
+    client::change(b, "t", 0, "a=1 b=2")?;
+    let dump = format!("state dump t --archive {} -o ndjson", shared.display());
+    soon(b, &dump, 0, &["\"b\""]).with_context(|| cluster.log_tails())?;
+    ensure!(metric(cluster.settings(2), COPIED)? > 0.0);
+    Ok(())
+}
