@@ -260,8 +260,9 @@ fn a_trim_does_not_hide_a_truncation() -> Result<()> {
         source.restores(&first)?;
         let all = source.restored("--all-records")?;
         ensure!(all == source.read("t")?, "{all:?}");
-        let report = source.run("backup verify")?;
-        ensure!(!report.contains("removed"), "{report}");
+        // The second history's offsets 10 to 19 are in no backup.
+        let report = source.fails(8, "backup verify")?;
+        ensure!(report.contains("to 19 were removed"), "{report}");
     }
     Ok(())
 }

@@ -74,8 +74,12 @@ impl Goal {
         let first = facts.starts.get(&of).copied();
         let mut from = first.or_else(|| Some(before?.end))?;
         let unsafe_epoch = facts.unsafe_epochs.get(&of).copied();
-        let is_in_doubt =
-            |it: &PartitionOffsets| it.leader_epoch.is_some() && it.leader_epoch < unsafe_epoch;
+        // An election that is followed by a new generation was not shown to have kept the log.
+        let is_in_doubt = |it: &PartitionOffsets| {
+            it.leader_epoch.is_some()
+                && (it.leader_epoch < unsafe_epoch
+                    || it.leader_epoch != now.leader_epoch && it.generation < now.generation)
+        };
         let in_doubt = before.filter(is_in_doubt);
         if let Some(before) = in_doubt.filter(|before| before.generation < now.generation) {
             from = from.min(before.start);
