@@ -1,6 +1,5 @@
 //! Starts and stops a whole node: the broker, and the HTTP server and the services around it.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -28,7 +27,6 @@ pub enum NodeError {
         actual: PathBuf,
     },
     Stores(OpenError),
-    CopyThreads(io::Error),
     Http(HttpError),
     Broker(StartError),
 }
@@ -123,9 +121,7 @@ impl Node {
         };
         let running = starting.start(storage, state_store, services, |broker| http.show(broker));
         let running = running.map_err(NodeError::Broker)?;
-        copies
-            .start(running.broker())
-            .map_err(NodeError::CopyThreads)?;
+        copies.start(running.broker());
         let started = job.map_or(Ok(None), |job| startup_job::start(job, &running));
         let startup_job = started.map_err(|error| NodeError::Broker(error.into()))?;
         Ok(Node {

@@ -140,10 +140,6 @@ pub(super) fn start(
                 .why("ottla.archive.options: must be NAME=VALUE, separated by commas")
         }
         NodeError::Stores(ottla_server::OpenError::Store(error)) => error.into(),
-        NodeError::CopyThreads(error) => start_failure(
-            Exit::Failed,
-            &format!("could not start the threads for backups and tables: {error}"),
-        ),
         NodeError::Http(error) => no_http(&error, &hints),
         NodeError::Broker(error) => not_started(&error, &hints),
     })

@@ -9,7 +9,6 @@ mod local_broker;
 mod stores;
 mod tables;
 
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -74,9 +73,9 @@ impl Copies {
 
     /// Starts all copies. Call it once, when the broker has opened its logs. A node that is only a
     /// controller runs none.
-    pub fn start(&mut self, broker: &Arc<Broker>) -> io::Result<()> {
+    pub fn start(&mut self, broker: &Arc<Broker>) {
         if !self.local.attach(broker) {
-            return Ok(());
+            return;
         }
         if let Some(store) = self.stores.archive.take() {
             self.archiver = Some(archive::start(store, &broker.copies, &self.local));
@@ -88,7 +87,6 @@ impl Copies {
             self.tables = Some(service);
         }
         self.links.start();
-        Ok(())
     }
 }
 

@@ -180,7 +180,7 @@ impl Manifest {
         all
     }
 
-    /// Merges in the topics and losses of an earlier manifest. Returns whether this manifest changed.
+    /// Merges in the topics and losses of an earlier manifest. Returns whether anything changed.
     pub(crate) fn carry(&mut self, earlier: &Manifest) -> bool {
         let before = std::mem::take(&mut self.topics);
         let mut all = BTreeMap::new();
