@@ -4,9 +4,10 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
+use ottla_protocol::continuity::{Epochs, Evidence};
 use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use ottla_protocol::private_tags::STATE_QUERY_TAG;
-use ottla_protocol::types::TopicId;
+use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use serde::{Deserialize, Serialize};
 
 use crate::archive::{ArchivedCut, MissingCut};
@@ -284,6 +285,13 @@ pub struct Bounds {
     /// states.
     #[serde(default)]
     pub keeps_expired: bool,
+    /// The leader epoch of the record before `log_start`, if the replica remembers it.
+    #[serde(default)]
+    pub epoch_before_start: Option<LeaderEpoch>,
+    /// The leader epoch of the record before `high_watermark`, or the current one if that record
+    /// is gone. Earlier releases send none.
+    #[serde(default)]
+    pub last_epoch: Option<LeaderEpoch>,
 }
 
 /// How far back a log reaches, including the expired records that clients can no longer read.
@@ -300,6 +308,19 @@ impl Bounds {
     /// Whether the log has a transaction marker or an open transaction.
     pub(crate) fn has_transactions(&self) -> bool {
         self.marker_skew_ms.is_some() || self.last_stable < self.log_end
+    }
+
+    /// Returns what a leader's bounds tell about a copy that ends at `end`.
+    pub fn evidence(&self, end: Offset) -> Evidence {
+        let epoch = self.epoch_before_start.filter(|_| self.log_start == end.0);
+        Evidence {
+            start: Offset(self.log_start),
+            high_watermark: Offset(self.high_watermark.max(self.log_start)),
+            end: Offset(self.log_end),
+            compacted_to: Offset(self.compacted_to),
+            epochs: epoch.map_or(Epochs::Unknown, Epochs::OfLastRecord),
+            ..Evidence::default()
+        }
     }
 
     pub fn kept(&self) -> Kept {

@@ -134,6 +134,8 @@ impl Replica for Hosted<'_> {
         let is_mirror = marks.leader_epoch.is_of_mirror();
         let links = self.states.links.as_ref().filter(|_| is_mirror);
         let config = self.partition.config();
+        let epoch_before_start = self.partition.epoch_before(marks.log_start_offset);
+        let last_epoch = self.partition.epoch_at(Offset(marks.high_watermark.0 - 1));
         Ok(Bounds {
             log_start: marks.log_start_offset.0,
             last_stable: marks.last_stable_offset.0,
@@ -163,6 +165,8 @@ impl Replica for Hosted<'_> {
             }),
             keeps_expired: config.cleanup_policy.delete && config.state_window_ms > 0,
             has_archive: self.states.archive.is_some(),
+            epoch_before_start: epoch_before_start.map_err(refusal)?,
+            last_epoch: Some(last_epoch.map_err(refusal)?),
         })
     }
 

@@ -181,6 +181,11 @@ impl Partition {
         key_order.time_ms(self.topic_id, self.index, batch.checked(), &**clock, now_ms)
     }
 
+    /// See [`Timeline::epoch_before`].
+    pub fn epoch_before(&self, start: Offset) -> Result<Option<LeaderEpoch>, PartitionError> {
+        Ok(self.timeline()?.epoch_before(start))
+    }
+
     pub(crate) fn timeline(&self) -> Result<Arc<Timeline>, PartitionError> {
         self.with_lock_timeout(|inner, _| Ok(Arc::clone(inner.log()?.timeline())))
     }

@@ -323,6 +323,30 @@ fn a_replica_keeps_the_leaders_offsets_gaps_and_epochs() {
 }
 
 #[test]
+fn the_epoch_before_the_log_start_is_known_until_the_log_is_truncated() {
+    let disk = MemoryDisk::new();
+    let mut log = log(&disk, LogConfig::default());
+    let replica = AppendAt {
+        origin: Origin::Replica,
+        ..client(1_000)
+    };
+    for (offset, epoch) in [(0, 3), (2, 4)] {
+        let mut batch = batch(2, 1_000, 10);
+        batch.stamp(Offset(offset), LeaderEpoch(epoch));
+        log.append(batch, &replica).unwrap();
+    }
+    log.advance_log_start_offset(Offset(2)).unwrap();
+    let timeline = Arc::clone(log.timeline());
+    assert_eq!(log.leader_epochs().epoch_of(Offset(1)), None);
+    assert_eq!(timeline.epoch_before(Offset(2)), Some(LeaderEpoch(3)));
+    assert_eq!(timeline.epoch_before(Offset(3)), None);
+    log.truncate_to(Offset(2)).unwrap();
+    assert_eq!(timeline.epoch_before(Offset(2)), Some(LeaderEpoch(3)));
+    log.truncate_to(Offset(0)).unwrap();
+    assert_eq!(timeline.epoch_before(Offset(2)), None);
+}
+
+#[test]
 fn dirty_data_is_offered_for_write_back_in_large_pieces() {
     let disk = MemoryDisk::volatile();
     let mut log = log(&disk, LogConfig::default());

@@ -111,6 +111,8 @@ impl Log {
             self.set_tier_start(offset);
             self.deleted_epochs = self.epochs.preceded_by(&self.deleted_epochs);
             self.deleted_epochs.truncate_from_end(offset);
+            let epoch = self.epochs.epoch_of(Offset(offset.0 - 1));
+            self.timeline().note_epoch_before(offset, epoch);
             self.epochs_version += u64::from(self.epochs.truncate_from_start(offset));
         }
         Ok(())
