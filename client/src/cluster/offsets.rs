@@ -4,12 +4,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_protocol::batch::RecordBatchView;
+use ottla_protocol::continuity::Epochs;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use ottla_protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
 use ottla_protocol::record::{RecordLimits, Records};
+use ottla_protocol::types::{LeaderEpoch, Offset};
 
-use super::{Cluster, topic_name};
+use super::{Cluster, accepted, topic_name};
 use crate::cluster::name_of;
 use crate::error::Outcome;
 
@@ -112,6 +117,35 @@ impl Cluster {
     ) -> Outcome<BTreeMap<At, i64>> {
         let asked = partitions.iter().map(|at| (at.clone(), timestamp));
         self.list_offsets(leaders, &asked.collect())
+    }
+
+    /// Asks a partition's leader where the records of `epoch` and all earlier epochs end.
+    pub fn end_of_epoch(&mut self, leader: i32, at: &At, epoch: LeaderEpoch) -> Outcome<Epochs> {
+        let (name, index) = at;
+        let partition = OffsetForLeaderPartition::default()
+            .with_partition(*index)
+            .with_current_leader_epoch(-1)
+            .with_leader_epoch(epoch.0);
+        let topic = OffsetForLeaderTopic::default()
+            .with_topic(topic_name(name))
+            .with_partitions(vec![partition]);
+        let request = api::OffsetForLeaderEpochRequest::default()
+            .with_replica_id((-1).into())
+            .with_topics(vec![topic]);
+        let response = self.on_broker(leader, i16::MAX, |_| request)?;
+        let mut answers = response.topics.iter().flat_map(|topic| &topic.partitions);
+        let Some(answer) = answers.next() else {
+            return Ok(Epochs::Unknown);
+        };
+        let doing = format!("reading the leader epochs of {name}-{index}");
+        accepted(&doing, answer.error_code, None)?;
+        Ok(match answer.end_offset {
+            ..0 => Epochs::Unknown,
+            end => Epochs::EndOf {
+                epoch: LeaderEpoch(answer.leader_epoch),
+                end: Offset(end),
+            },
+        })
     }
 
     /// Finds the first record at or after each offset. Partitions that return an error are omitted.

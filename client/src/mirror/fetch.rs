@@ -1,14 +1,17 @@
 //! Fetches batch ranges from a cluster. All batches are validated before they are returned.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_protocol::batch::{BatchError, RecordBatchView};
+use ottla_protocol::continuity::{self, Continuity, Evidence, Position};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::messages::{FetchRequest, FetchResponse};
 use ottla_protocol::private_tags::{APPEND_TIMES_TAG, REMOVALS_TAG, VERBATIM_TAG};
+use ottla_protocol::types::Offset;
 
 use super::{BatchRange, Limits, VERSION_MAX, named, no_leader};
 use crate::cluster::offsets::{At, EARLIEST, LATEST, Leaders, by_leader, fetch_request};
@@ -53,23 +56,9 @@ impl Cluster {
         let starts = self.list_offsets_at(&leaders, &outside, EARLIEST)?;
         let ends = self.list_offsets_at(&leaders, &outside, LATEST)?;
         for at in outside {
-            let from = from[&at];
             let outcome = match starts.get(&at).zip(ends.get(&at)) {
-                Some((&start, &end)) if start > from => Ok(BatchRange {
-                    log_start_offset: start,
-                    high_watermark: end,
-                    last_stable_offset: start,
-                    ..BatchRange::lost(from, start)
-                }),
-                Some((_, &end)) if end < from => {
-                    let what = format!("{} ends at {end}, but its copy ends at {from}", named(&at));
-                    Err(
-                        Error::new(Reason::SourceEndsEarlier, ErrorKind::Conflict, what)
-                            .why("the source has lost records, or the topic was recreated")
-                            .hint("keep this copy unchanged, and start a new one"),
-                    )
-                }
-                _ => Err(no_leader(&at)),
+                Some((&start, &end)) => outside_of(&at, from[&at], start..end),
+                None => Err(no_leader(&at)),
             };
             fetched.insert(at, outcome);
         }
@@ -151,6 +140,40 @@ impl Cluster {
             // Request less: a fetch as large as a whole quota window never succeeds while other
             // clients share the quota.
             limits.total_bytes = limits.total_bytes.div_ceil(4);
+        }
+    }
+}
+
+/// Explains why a leader, whose log now has `offsets`, has found `from` out of range.
+fn outside_of(at: &At, from: i64, offsets: Range<i64>) -> Outcome<BatchRange> {
+    let Range { start, end } = offsets;
+    let copy = Position {
+        end: Offset(from),
+        ..Position::default()
+    };
+    let log = Evidence {
+        start: Offset(start),
+        high_watermark: Offset(end),
+        end: Offset(end),
+        ..Evidence::default()
+    };
+    match continuity::check(&copy, &log) {
+        Continuity::Gap(_) => Ok(BatchRange {
+            log_start_offset: start,
+            high_watermark: end,
+            last_stable_offset: start,
+            ..BatchRange::lost(from, start)
+        }),
+        Continuity::Diverged { .. } => {
+            let what = format!("{} ends at {end}, but its copy ends at {from}", named(at));
+            let error = Error::new(Reason::SourceEndsEarlier, ErrorKind::Conflict, what);
+            Err(error
+                .why("the source has lost records, or the topic was recreated")
+                .hint("keep this copy unchanged, and start a new one"))
+        }
+        // The log has changed since the fetch, so the caller must fetch again.
+        Continuity::Continues | Continuity::LeaderBehind | Continuity::Unknown => {
+            Err(no_leader(at))
         }
     }
 }

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use ottla_client::cluster::Cluster;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_coordinator::SHARE_STATE_TOPIC;
+use ottla_protocol::batch::BatchHeader;
 use ottla_protocol::types::TopicId;
 
 use crate::catalog::{Catalog, Cause, Hole};
@@ -70,6 +71,9 @@ pub struct Copied {
     /// States before this time are inexact, because compaction had removed records that they need.
     exact_from_ms: Option<i64>,
     pub(crate) generation: u32,
+    /// The archive's last batch before the copy, and whether the log was found to have it.
+    last_batch: Option<BatchHeader>,
+    has_last_batch: bool,
 }
 
 #[derive(Clone, Debug, Default)]

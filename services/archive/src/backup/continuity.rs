@@ -6,19 +6,23 @@
 //! whose offsets the archive already has, and they cannot compare a batch that the log has removed.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use ottla_client::cluster::{Cluster, accepted, topic_name};
+use ottla_client::cluster::Cluster;
+use ottla_client::cluster::offsets::EARLIEST;
 use ottla_client::error::{Outcome, Reason};
-use ottla_protocol::messages::OffsetForLeaderEpochRequest;
-use ottla_protocol::messages::offset_for_leader_epoch_request::{
-    OffsetForLeaderPartition, OffsetForLeaderTopic,
-};
+use ottla_client::retry::Backoff;
+use ottla_protocol::continuity::{Continuity, Epochs, Evidence, Position, check};
+use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::goal::leader_epochs;
 use super::{Copied, Copier, Goal, Task, diverged, unfinished};
 use crate::catalog::{Catalog, Cause, Part, arrange};
 use crate::format::{Kind, PartitionOffsets};
 use crate::settings::is_tiered;
+
+/// How long a complete copy waits for the leaders that were elected during it.
+const NEW_LEADER_WAIT: Duration = Duration::from_secs(5);
 
 impl Goal {
     /// Chooses a new generation for the partitions that need one, and leaves out the topics that
@@ -44,12 +48,17 @@ impl Goal {
             task.end < before(task).end && !may_renew
         };
         for task in Vec::from_iter(tasks.extract_if(.., is_shorter)) {
-            let before = before(&task);
-            if has_new_epoch(&task)
-                && let Some(epoch) = before.leader_epoch
-                && is_truncated_below(cluster, &task, epoch, before.end)
-            {
-                self.manifest.diverged.insert(task.topic_id);
+            let copy = position(before(&task));
+            match check(&copy, &self.evidence(&task, &copy, now[&task.of()])) {
+                Continuity::Diverged { .. } if has_new_epoch(&task) => {
+                    self.manifest.diverged.insert(task.topic_id);
+                }
+                // Without an election, another backup may only have read a later end offset.
+                Continuity::Diverged { .. }
+                | Continuity::LeaderBehind
+                | Continuity::Continues
+                | Continuity::Gap(_)
+                | Continuity::Unknown => {}
             }
         }
         let results = Copier::compare(catalog, cluster, &tasks, before)?;
@@ -95,18 +104,25 @@ impl Goal {
         now: PartitionOffsets,
     ) -> Outcome<u32> {
         let next = compared.generation.saturating_add(1);
-        let removed_to = now.start.max(self.compacted_to[&task.of()]);
-        let is_end_removed = removed_to >= before.end && before.start < now.start.max(before.end);
-        if let Some(epoch) = before.leader_epoch
-            && Some(epoch) != now.leader_epoch
-            && compared.generation == before.generation
-            && is_end_removed
-            && !is_followed_by_hole(catalog, task, before, now)?
-        {
-            // An epoch that ends at the log start may have ended anywhere before it.
-            let end = end_of_epoch(cluster, task, epoch)?;
-            if end < before.end || end <= now.start {
-                return Ok(next);
+        for copy in self.uncompared(task, &compared, before) {
+            let mut log = self.evidence(task, &copy, now);
+            if matches!(check(&copy, &log), Continuity::Gap(_) | Continuity::Unknown)
+                && let Some(epoch) = copy.epoch().filter(|_| copy.start < copy.end)
+            {
+                let leader = leader_of(cluster, task)?;
+                log.epochs = cluster.end_of_epoch(leader, &task.at(), epoch)?;
+            }
+            match check(&copy, &log) {
+                Continuity::Continues => {}
+                Continuity::LeaderBehind => {
+                    return Err(unfinished(task, "its leader is behind the archive"));
+                }
+                Continuity::Gap(offsets)
+                    if offsets.start == copy.end
+                        || is_hole(catalog, task, compared.generation, copy.end)? => {}
+                Continuity::Gap(_) | Continuity::Diverged { .. } | Continuity::Unknown => {
+                    return Ok(next);
+                }
             }
         }
         match compared.error {
@@ -121,6 +137,48 @@ impl Goal {
         }
     }
 
+    /// Returns the ends of the last backup and of the newest object, if no comparison of batches
+    /// has shown that the log continues there.
+    fn uncompared(
+        &self,
+        task: &Task,
+        compared: &Copied,
+        before: PartitionOffsets,
+    ) -> Vec<Position> {
+        let bounds = &self.bounds[&task.of()];
+        let is_same_generation = compared.generation == before.generation;
+        let backup = position(before);
+        let newest = compared.last_batch.map(|batch| Position {
+            start: Offset(if is_same_generation { before.start } else { 0 }),
+            end: batch.last_offset().next(),
+            last_epoch: Some(batch.leader_epoch),
+            ..backup
+        });
+        // If the log still has the backup's last batch, the writer of the next object compared it.
+        let is_backup_in_doubt = is_same_generation
+            && bounds.log_start.max(bounds.compacted_to) >= before.end
+            && newest.is_none_or(|newest| newest.end != backup.end);
+        let error = compared.error.as_ref();
+        let is_newest_in_doubt = !compared.has_last_batch
+            && error.is_none_or(|error| error.reason == Reason::SourceBatchCorrupt);
+        let backup = is_backup_in_doubt.then_some(backup);
+        Vec::from_iter(
+            backup
+                .into_iter()
+                .chain(newest.filter(|_| is_newest_in_doubt)),
+        )
+    }
+
+    fn evidence(&self, task: &Task, copy: &Position, now: PartitionOffsets) -> Evidence {
+        Evidence {
+            leader_epoch: now.leader_epoch.map(LeaderEpoch),
+            // Only a replica that is newer than a compaction has wrong epochs there. To distrust
+            // them all would copy a compacted log again after most elections.
+            compacted_to: Offset::ZERO,
+            ..self.bounds[&task.of()].evidence(copy.end)
+        }
+    }
+
     fn is_tiered(&self, task: &Task) -> bool {
         let settings = self.manifest.settings.topics.get(&task.topic);
         settings.is_some_and(|it| is_tiered(&it.configs))
@@ -131,6 +189,7 @@ impl Goal {
     pub(crate) fn confirm_logs(&mut self, cluster: &mut Cluster) -> Outcome {
         let epochs = leader_epochs(&cluster.metadata(None, false)?.topics);
         let marks = self.manifest.partition_offsets();
+        let backoff = Backoff::within(NEW_LEADER_WAIT);
         for task in self.tasks.clone() {
             let of = task.of();
             let topic_id = task.topic_id;
@@ -140,20 +199,73 @@ impl Goal {
             {
                 continue;
             }
-            if let Some(&epoch) = self.end_epochs.get(&of)
-                && now.is_some_and(|now| now != epoch)
-                && is_truncated_below(cluster, &task, epoch, task.end)
-            {
-                self.fail(
-                    topic_id,
-                    diverged(&task, "records were lost during the copy"),
-                );
+            let end_epoch = self.end_epochs.get(&of).copied().map(LeaderEpoch);
+            let copy = Position {
+                checked_in: self.bounds[&of].last_epoch.or(end_epoch),
+                ..position(marks[&of])
+            };
+            let ask = || ask_leader(cluster, &task, &copy);
+            // A deleted topic has no log to ask, and no later backup could replace this one.
+            let log = now.map(|_| backoff.clone().retry(|_| true, ask));
+            let confirmed = log.map(|log| confirm(&task, &copy, &log?));
+            if let Some(Err(error)) = confirmed {
+                self.fail(topic_id, error);
             } else if self.renewed.contains_key(&of) {
                 let why = "its leader changed while it was copied again";
                 self.fail(topic_id, unfinished(&task, why));
             }
         }
         Ok(())
+    }
+}
+
+fn position(backup: PartitionOffsets) -> Position {
+    Position {
+        start: Offset(backup.start),
+        end: Offset(backup.end),
+        last_epoch: None,
+        checked_in: backup.leader_epoch.map(LeaderEpoch),
+    }
+}
+
+fn leader_of(cluster: &mut Cluster, task: &Task) -> Outcome<i32> {
+    let leaders = cluster.leaders(&BTreeSet::from([task.topic.clone()]))?;
+    let leader = leaders.get(&task.at()).copied();
+    leader.ok_or_else(|| unfinished(task, "the partition has no leader"))
+}
+
+/// Asks a new leader for the evidence about a copy. The end of an epoch also shows a log that is
+/// too short, so the log's own end is not needed.
+fn ask_leader(cluster: &mut Cluster, task: &Task, copy: &Position) -> Outcome<Evidence> {
+    let leader = leader_of(cluster, task)?;
+    let epochs = match copy.epoch() {
+        Some(epoch) => cluster.end_of_epoch(leader, &task.at(), epoch)?,
+        None => Epochs::Unknown,
+    };
+    let leaders = [(task.at(), leader)].into();
+    let starts = cluster.list_offsets_at(&leaders, &[task.at()].into(), EARLIEST)?;
+    let start = starts.get(&task.at()).copied();
+    let start = start.ok_or_else(|| unfinished(task, "the partition has no leader"))?;
+    Ok(Evidence {
+        start: Offset(start),
+        high_watermark: Offset(i64::MAX),
+        end: Offset(i64::MAX),
+        epochs,
+        ..Evidence::default()
+    })
+}
+
+/// Fails unless the log still has the records that it had at the backup time.
+fn confirm(task: &Task, copy: &Position, log: &Evidence) -> Outcome {
+    match check(copy, log) {
+        Continuity::Continues => Ok(()),
+        // The offsets after the backup's end are not part of it.
+        Continuity::Gap(offsets) if offsets.start == copy.end => Ok(()),
+        Continuity::Diverged { .. } => Err(diverged(task, "records were lost during the copy")),
+        Continuity::Gap(_) | Continuity::LeaderBehind | Continuity::Unknown => {
+            let why = "its leader changed during the copy, and a truncation cannot be ruled out";
+            Err(unfinished(task, why))
+        }
     }
 }
 
@@ -171,52 +283,10 @@ fn starts_before_hole(
     Ok(parts.iter().any(is_removed))
 }
 
-/// Returns whether the leader reports that `epoch` ends below `end`. A partition that is between
-/// two leaders reports nothing, and that is no sign of a truncation.
-fn is_truncated_below(cluster: &mut Cluster, task: &Task, epoch: i32, end: i64) -> bool {
-    end_of_epoch(cluster, task, epoch).is_ok_and(|found| (0..end).contains(&found))
-}
-
-/// Returns whether the log has dropped the offset after the last backup before anybody copied it.
-/// That hole separates the histories, and the times from the last backup to the deletion need it.
-fn is_followed_by_hole(
-    catalog: &Catalog,
-    task: &Task,
-    before: PartitionOffsets,
-    now: PartitionOffsets,
-) -> Outcome<bool> {
-    if now.start <= before.end {
-        return Ok(false);
-    }
-    let names = catalog.names(task.of(), Some((before.generation, before.end)))?;
+/// Returns whether no object has `offset`, which the log has dropped. That hole separates the
+/// histories, and the times from the last backup to the deletion need it.
+fn is_hole(catalog: &Catalog, task: &Task, generation: u32, offset: Offset) -> Outcome<bool> {
+    let names = catalog.names(task.of(), Some((generation, offset.0)))?;
     let mut objects = names.iter().filter(|name| name.kind != Kind::Removed);
-    Ok(!objects.any(|name| name.offsets.contains(&before.end)))
-}
-
-/// Asks the leader where the records of `epoch` and all earlier epochs end. Returns -1 if it does
-/// not know.
-fn end_of_epoch(cluster: &mut Cluster, task: &Task, epoch: i32) -> Outcome<i64> {
-    let leaders = cluster.leaders(&BTreeSet::from([task.topic.clone()]))?;
-    let leader = leaders.get(&task.at());
-    let leader = leader.ok_or_else(|| unfinished(task, "the partition has no leader"))?;
-    let partition = OffsetForLeaderPartition::default()
-        .with_partition(task.partition)
-        .with_current_leader_epoch(-1)
-        .with_leader_epoch(epoch);
-    let topic = OffsetForLeaderTopic::default()
-        .with_topic(topic_name(&task.topic))
-        .with_partitions(vec![partition]);
-    let request = OffsetForLeaderEpochRequest::default()
-        .with_replica_id((-1).into())
-        .with_topics(vec![topic]);
-    let response = cluster.on_broker(*leader, i16::MAX, |_| request)?;
-    let mut answers = response.topics.iter().flat_map(|topic| &topic.partitions);
-    let answer = answers.next();
-    let answer = answer.ok_or_else(|| unfinished(task, "the leader did not report its epochs"))?;
-    let doing = format!(
-        "reading the leader epochs of {}-{}",
-        task.topic, task.partition
-    );
-    accepted(&doing, answer.error_code, None)?;
-    Ok(answer.end_offset)
+    Ok(!objects.any(|name| name.offsets.contains(&offset.0)))
 }

@@ -32,6 +32,8 @@ pub struct Goal {
     pub(crate) renewed: BTreeMap<(TopicId, i32), u32>,
     /// The offset below which each log may have been compacted.
     pub(super) compacted_to: BTreeMap<(TopicId, i32), i64>,
+    /// The bounds of each log when its end offset was read.
+    pub(super) bounds: BTreeMap<(TopicId, i32), Bounds>,
     /// The leader epochs just after the end offsets were read. No record of the backup is of a
     /// later epoch.
     pub(super) end_epochs: BTreeMap<(TopicId, i32), i32>,
@@ -113,6 +115,7 @@ impl Goal {
             let of = (layout.id, partition);
             partitions.push(marks(bounds, epochs.get(&of).copied()));
             self.compacted_to.insert(of, bounds.compacted_to);
+            self.bounds.insert(of, *bounds);
         }
         let mut leaders = BTreeMap::new();
         let mut trimmed = BTreeMap::new();

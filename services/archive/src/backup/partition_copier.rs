@@ -1,12 +1,16 @@
 //! Copies one partition, without doing I/O: takes fetched batch ranges and produces objects.
 //!
 //! Whenever the log may have diverged from the archive (at the start, after an error, in a new
-//! leader epoch), the last archived batch is fetched again and compared.
+//! leader epoch), the last archived batch is fetched again and compared. If the log has removed
+//! that batch, the copy goes on, but no backup lists the new objects until `continuity.rs` has
+//! compared the leader epochs.
 
 use bytes::Bytes;
 use ottla_client::error::{Error, Outcome, Reason};
 use ottla_client::mirror::BatchRange;
 use ottla_protocol::batch::BatchHeader;
+use ottla_protocol::continuity::{self, Comparison, Continuity, Evidence, Position};
+use ottla_protocol::types::Offset;
 use ottla_storage::log::{AppendTimeMetadata, WindowBound};
 
 use super::plan::{Boundary, Gap, Plan};
@@ -55,6 +59,7 @@ impl<'a> PartitionCopier<'a> {
             replica: task.replica,
             copied: Copied {
                 end: starts.fold(plan.tail.end, i64::min),
+                last_batch: plan.tail.boundary.batch,
                 ..Copied::default()
             },
             plan,
@@ -131,7 +136,7 @@ impl<'a> PartitionCopier<'a> {
             .as_ref()
             .map(|it| it.compaction)
             .unwrap_or_default();
-        if !self.fits(range.headers().next(), compaction)? {
+        if !self.fits(&range, compaction)? {
             return Ok(());
         }
         let mut piece = Piece {
@@ -164,14 +169,31 @@ impl<'a> PartitionCopier<'a> {
 
     /// Checks that the fetched batches continue the archived log. Returns false if the last
     /// archived batch must be fetched and compared first.
-    fn fits(&mut self, first: Option<BatchHeader>, compaction: WindowBound) -> Outcome<bool> {
+    fn fits(&mut self, range: &BatchRange, compaction: WindowBound) -> Outcome<bool> {
+        let first = range.headers().next();
         if let Some(archived) = self.to_compare() {
-            if first.is_some_and(|found| !may_be_same_batch(&archived, &found, compaction)) {
-                let why = format!(
-                    "the log has different records at offset {}",
-                    archived.last_offset().0
-                );
-                return Err(diverged(self.task, &why));
+            let compare = |found| continuity::compare_headers(&archived, &found, compaction.below);
+            let copy = Position {
+                end: archived.last_offset().next(),
+                ..Position::default()
+            };
+            let log = Evidence {
+                start: Offset(range.log_start_offset),
+                high_watermark: Offset(range.high_watermark),
+                end: Offset(i64::MAX),
+                last_batch: first.map_or(Comparison::NotCompared, compare),
+                ..Evidence::default()
+            };
+            match continuity::check(&copy, &log) {
+                Continuity::Continues => self.copied.has_last_batch = true,
+                Continuity::LeaderBehind => return Ok(false),
+                // The offsets of a gap become a hole.
+                Continuity::Gap(_) | Continuity::Unknown => {}
+                Continuity::Diverged { .. } => {
+                    let offset = archived.last_offset();
+                    let why = format!("the log has different records at offset {offset}");
+                    return Err(diverged(self.task, &why));
+                }
             }
             self.check = Check::JustPassed;
         } else if self.check == Check::Passed
@@ -254,22 +276,4 @@ impl<'a> PartitionCopier<'a> {
         self.sealed
             .extend(draft.seal_unlike(self.task.of(), generation, &self.plan.notes));
     }
-}
-
-/// Returns whether a log that contained `archived` can return `found` at the same offset without
-/// having been truncated.
-fn may_be_same_batch(archived: &BatchHeader, found: &BatchHeader, compaction: WindowBound) -> bool {
-    let is_compacted = archived.base_offset < compaction.below;
-    if found.base_offset > archived.last_offset() {
-        return is_compacted;
-    }
-    let place = |it: &BatchHeader| (it.base_offset, it.last_offset_delta, it.leader_epoch);
-    // Replicas compact at different times, so the archived batch may be the more compacted one.
-    let was_compacted =
-        archived.record_count <= archived.last_offset_delta || archived.has_delete_horizon();
-    // Compaction and repair leave empty batches that can span any offsets.
-    found.record_count == 0
-        || archived.record_count == 0
-        || place(found) == place(archived)
-            && (found.crc == archived.crc || is_compacted || was_compacted)
 }
