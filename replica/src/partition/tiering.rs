@@ -15,6 +15,7 @@ use bytes::Bytes;
 use ottla_config::TopicConfig;
 use ottla_controller::tier::TierState;
 use ottla_protocol::batch::BatchHeader;
+use ottla_protocol::continuity::{self, Continuity, Epochs, Evidence, Position};
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerId};
 use ottla_storage::archive::{Piece, batches};
 use ottla_storage::disk::RecordData;
@@ -90,13 +91,46 @@ fn limits(max_age_ms: Option<u64>, max_bytes: Option<u64>) -> Retention {
     }
 }
 
-/// Whether the log has reached the end of the tier, and has the same last record there.
-fn agrees(log: &Log, state: &TierState) -> bool {
-    let end = state.index.end;
-    let is_compared = state.has_records() && end > log.local_log_start_offset();
-    let last_epoch = || log.leader_epochs().epoch_of(Offset(end.0 - 1));
-    log.log_end_offset() >= state.covered_to()
-        && (!is_compared || last_epoch().is_none_or(|epoch| Some(epoch) == state.index.last_epoch))
+/// Checks whether the local part of the log continues the tier. Uncommitted records count too.
+fn continuity_with(log: &Log, state: &TierState) -> Continuity {
+    let start = log.local_log_start_offset();
+    let end = state.covered_to();
+    let tier = Position {
+        start,
+        end,
+        last_epoch: state.index.last_epoch.filter(|_| state.has_records()),
+        checked_in: None,
+    };
+    let last_epoch = log.leader_epochs().epoch_of(Offset(end.0 - 1));
+    let last_epoch = last_epoch.filter(|_| start < end);
+    let local = Evidence {
+        start,
+        high_watermark: log.log_end_offset(),
+        end: log.log_end_offset(),
+        epochs: last_epoch.map_or(Epochs::Unknown, Epochs::OfLastRecord),
+        ..Evidence::default()
+    };
+    continuity::check(&tier, &local)
+}
+
+/// Whether the log is known to lack records of the tier, so that a leader must restart it.
+fn lacks_tiered_records(log: &Log, state: &TierState) -> bool {
+    match continuity_with(log, state) {
+        Continuity::Diverged { .. } | Continuity::LeaderBehind => true,
+        // A restart deletes the local records, which a doubt does not justify.
+        Continuity::Continues | Continuity::Gap(_) | Continuity::Unknown => false,
+    }
+}
+
+/// Whether the tier is known to have the same records as the log.
+fn continues_tier(log: &Log, state: &TierState) -> bool {
+    match continuity_with(log, state) {
+        Continuity::Continues => true,
+        Continuity::LeaderBehind
+        | Continuity::Gap(_)
+        | Continuity::Diverged { .. }
+        | Continuity::Unknown => false,
+    }
 }
 
 /// Returns the markers of the tiered transactions that are still open in the log.
@@ -151,7 +185,8 @@ impl Partition {
             return;
         };
         let is_leader = inner.state.is_led_here();
-        let is_behind = is_leader && (!agrees(log, &state) || inner.lacks_markers(log, &state));
+        let is_behind =
+            is_leader && (lacks_tiered_records(log, &state) || inner.lacks_markers(log, &state));
         let local_start = log.local_log_start_offset();
         let mut start = match is_leader && !is_behind {
             true => state.start,
@@ -472,7 +507,7 @@ impl Partition {
                 return Ok(None);
             }
             let mut kept = None;
-            if !agrees(inner.log()?, &state) {
+            if lacks_tiered_records(inner.log()?, &state) {
                 let permit = self.decide(inner, Reason::Replication, state.start);
                 kept = inner.restart_at_tier_end(&state, &permit, epochs, open, times.now_ms)?;
                 self.note_deletion(inner);
@@ -567,7 +602,7 @@ impl Inner {
         let state = self
             .tier
             .as_ref()
-            .filter(|it| may_release && agrees(log, it));
+            .filter(|it| may_release && continues_tier(log, it));
         let end = state.map_or(Offset::ZERO, |state| state.index.end);
         Ok(log.segment_start(end.min(self.state.high_watermark())))
     }

@@ -6,7 +6,7 @@
 //! compacted since, the tier therefore begins a new generation and leaves the old one as it is.
 
 use bytes::Bytes;
-use ottla_protocol::batch::BatchHeader;
+use ottla_protocol::continuity::{self, Continuity, Evidence, Position, compare_headers};
 use ottla_protocol::types::Offset;
 use ottla_storage::archive::{Kind, Name, decode_layout, folder, last_batch};
 use ottla_storage::log::AppendTimeMetadata;
@@ -46,7 +46,7 @@ impl Leader<'_> {
             let newest = names.last().map_or(0, |name| name.generation);
             if newest > root.generation {
                 root.generation = newest;
-            } else if self.was_truncated(&objects, from).await?
+            } else if self.may_be_truncated(&objects, from).await?
                 || self.was_compacted(&objects, root, from).await?
             {
                 root.generation += 1;
@@ -64,26 +64,52 @@ impl Leader<'_> {
         }
     }
 
+    async fn may_be_truncated(&self, objects: &[ObjectName], from: i64) -> Result<bool, TierError> {
+        match self.continuity(objects, Offset(from)).await? {
+            Continuity::Continues => Ok(false),
+            Continuity::LeaderBehind => Err(TierError::superseded("a backup is ahead of the log")),
+            Continuity::Diverged { .. } | Continuity::Gap(_) | Continuity::Unknown => Ok(true),
+        }
+    }
+
     /// Compares the last batch of the objects with the log. Their writers have done the same with
-    /// the batches before it.
-    async fn was_truncated(&self, objects: &[ObjectName], from: i64) -> Result<bool, TierError> {
+    /// the batches before it. Equal leader epochs would not be enough, because the objects may have
+    /// records that a repair has removed from the log.
+    async fn continuity(
+        &self,
+        objects: &[ObjectName],
+        from: Offset,
+    ) -> Result<Continuity, TierError> {
+        // A backup may have seen a newer high watermark than the view has.
+        let mut log = Evidence {
+            start: from,
+            high_watermark: self.view.marks.log_end_offset,
+            end: self.view.marks.log_end_offset,
+            ..Evidence::default()
+        };
+        let mut copy = Position {
+            start: from,
+            end: from,
+            ..Position::default()
+        };
         for object in objects.iter().rev() {
-            if object.name.offsets.end > self.view.marks.log_end_offset.0 {
-                return Ok(true);
+            if object.name.offsets.end > log.end.0 {
+                copy.end = Offset(object.name.offsets.end);
+                break;
             }
             let head = self.head_bytes(object).await?;
             let Some(archived) = head.and_then(|head| last_batch(&head)) else {
                 continue;
             };
-            let offset = archived.last_offset();
-            if offset.0 < from || offset < self.view.compacted_to {
-                break;
+            copy.end = archived.last_offset().next();
+            if copy.end > from
+                && let Some(own) = self.partition.batch_at(archived.last_offset())?
+            {
+                log.last_batch = compare_headers(&archived, &own, self.view.compacted_to);
             }
-            let identity = |it: BatchHeader| (it.base_offset, it.leader_epoch, it.crc);
-            let own = self.partition.batch_at(offset)?;
-            return Ok(own.map(identity) != Some(identity(archived)));
+            break;
         }
-        Ok(false)
+        Ok(continuity::check(&copy, &log))
     }
 
     /// Whether the first object has records that compaction has removed from the log since.
