@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_protocol::continuity::{self, Continuity, Epochs};
 use ottla_protocol::types::{LeaderEpoch, Offset};
-use ottla_state::query::CutPosition;
+use ottla_state::query::{Bounds, CutPosition};
 use ottla_state::topic::ResolvedCut;
 use ottla_state::{Brokers, Cut, Offsets};
 use serde::{Deserialize, Serialize};
@@ -18,7 +19,7 @@ pub struct Position(Vec<PartitionPosition>);
 struct PartitionPosition {
     start: i64,
     end: i64,
-    /// The leader epoch of the record before `end`.
+    /// The leader epoch of the record before `end`, or the leader's if that record was gone.
     epoch: i32,
     /// Compaction may have removed records below this offset.
     compacted_to: i64,
@@ -34,7 +35,7 @@ pub(crate) struct Step {
     /// The partitions whose logs were truncated. What was read from this offset on is void, and
     /// `records` has everything that the log has there now.
     pub(crate) truncated: BTreeMap<i32, i64>,
-    /// The offsets at which records were removed before they were read.
+    /// The offsets at which records may have been removed before they were read.
     pub(crate) missing: Vec<(i32, Range<i64>)>,
 }
 
@@ -51,19 +52,57 @@ impl PartitionPosition {
         self.compacted_to = self.compacted_to.min(self.end);
     }
 
-    /// Whether the leader that answered has other records below `end` than were read. A leader that
-    /// has been replaced may only lack some, and has an older epoch.
-    fn is_truncated(&self, cut_position: &CutPosition) -> bool {
-        let bounds = &cut_position.bounds;
-        // A replica does not know the epochs of records that were removed before it was created.
-        if self.end <= bounds.log_start || self.end < bounds.compacted_to {
-            false
-        } else if self.end <= bounds.high_watermark {
-            cut_position.epoch != self.epoch
-        } else {
-            bounds.log_end < self.end && cut_position.epoch >= self.epoch
+    /// Returns the offset from which the log still had every record that was read.
+    fn whole_from(&self) -> i64 {
+        self.start.max(self.compacted_to)
+    }
+
+    /// `answer` is the leader's answer for the offset `end`.
+    fn continuity(&self, answer: &CutPosition) -> Continuity {
+        let bounds = &answer.bounds;
+        let epoch = LeaderEpoch(self.epoch);
+        let mut log = bounds.evidence(Offset(self.end));
+        // For a record that its log lacks, a leader answers with its own epoch.
+        let is_in_log = bounds.log_start < self.end && self.end <= bounds.log_end;
+        match is_in_log {
+            true => log.epochs = Epochs::OfLastRecord(LeaderEpoch(answer.epoch)),
+            false => log.leader_epoch = Some(LeaderEpoch(answer.epoch)),
+        }
+        let copy = continuity::Position {
+            start: Offset(self.whole_from()),
+            end: Offset(self.end),
+            last_epoch: (is_in_log && self.start < self.end).then_some(epoch),
+            checked_in: Some(epoch),
+        };
+        continuity::check(&copy, &log)
+    }
+
+    /// Whether the log is known to have other records below `end` than were read.
+    fn is_truncated(&self, answer: &CutPosition, cut: &ResolvedCut) -> Outcome<bool> {
+        match self.continuity(answer) {
+            Continuity::Diverged { .. } => Ok(true),
+            Continuity::LeaderBehind => Err(leader_is_behind(cut)),
+            Continuity::Continues | Continuity::Gap(_) | Continuity::Unknown => Ok(false),
         }
     }
+
+    /// Returns the offset from which the records that were read may not be those of the log.
+    fn in_doubt_from(&self, answer: &CutPosition, cut: &ResolvedCut) -> Outcome<Option<i64>> {
+        match self.continuity(answer) {
+            Continuity::Continues => Ok(None),
+            Continuity::LeaderBehind => Err(leader_is_behind(cut)),
+            Continuity::Gap(offsets) => Ok(Some(offsets.start.0)),
+            // Exactly the records that were read have expired, and the leader has restarted since.
+            // That is ordinary for an idle partition, and the log has nothing to read again.
+            Continuity::Unknown if whole_from(&answer.bounds) == self.end => Ok(None),
+            Continuity::Diverged { .. } | Continuity::Unknown => Ok(Some(self.whole_from())),
+        }
+    }
+}
+
+/// Returns the offset from which a log has every record.
+fn whole_from(bounds: &Bounds) -> i64 {
+    bounds.log_start.max(bounds.compacted_to)
 }
 
 impl Position {
@@ -99,20 +138,22 @@ impl Position {
         cut: &ResolvedCut,
         step: &Step,
     ) -> Outcome<Option<i32>> {
-        let floors = self
-            .0
-            .iter()
-            .map(|one| one.start.max(one.compacted_to).max(1));
-        let floors = Vec::from_iter(floors);
-        let cut_positions = cut.positions(brokers, &floors)?;
-        let lost = step.truncated.iter().find(|(partition, from)| {
-            let at = **partition as usize;
-            let floor = floors[at];
-            let CutPosition { bounds, epoch, .. } = &cut_positions[at];
-            // The log has every record from `from` on, so it knows their epochs.
-            **from < floor && (bounds.log_end < floor || *epoch > self.0[at].epoch)
-        });
-        Ok(lost.map(|(partition, _)| *partition))
+        let floors = Vec::from_iter(self.0.iter().map(|one| one.whole_from().max(1)));
+        let answers = cut.positions(brokers, &floors)?;
+        for (&partition, &from) in &step.truncated {
+            let at = partition as usize;
+            // The epoch of the record before the floor is not known, but it is not a later one.
+            let floor = PartitionPosition {
+                start: floors[at],
+                end: floors[at],
+                epoch: self.0[at].epoch,
+                ..PartitionPosition::default()
+            };
+            if from < floor.end && floor.is_truncated(&answers[at], cut)? {
+                return Ok(Some(partition));
+            }
+        }
+        Ok(None)
     }
 
     /// Whether a log has been truncated below this position. `cut` only names the topic.
@@ -121,10 +162,13 @@ impl Position {
         brokers: &mut dyn Brokers,
         cut: &ResolvedCut,
     ) -> Outcome<bool> {
-        let cut_positions =
-            cut.positions(brokers, &Vec::from_iter(self.0.iter().map(|one| one.end)))?;
-        let mut all = self.0.iter().zip(&cut_positions);
-        Ok(all.any(|(one, cut_position)| one.is_truncated(cut_position)))
+        let ends = Vec::from_iter(self.0.iter().map(|one| one.end));
+        for (one, answer) in self.0.iter().zip(cut.positions(brokers, &ends)?) {
+            if one.is_truncated(&answer, cut)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     pub(crate) fn step(&self, brokers: &mut dyn Brokers, cut: &ResolvedCut) -> Outcome<Step> {
@@ -132,17 +176,18 @@ impl Position {
         if bases.len() < self.0.len() {
             return Err(leader_is_behind(cut));
         }
-        let mut from = self.clone();
-        from.0.resize_with(bases.len(), PartitionPosition::default);
-        let ends = Vec::from_iter(from.0.iter().map(|one| one.end));
+        let mut read = self.0.clone();
+        read.resize_with(bases.len(), PartitionPosition::default);
+        let ends = Vec::from_iter(read.iter().map(|one| one.end));
+        let mut from = Position(read.clone());
         let mut truncated = BTreeMap::new();
-        for ((partition, old), cut_position) in
-            (0..).zip(&mut from.0).zip(cut.positions(brokers, &ends)?)
-        {
-            if old.is_truncated(&cut_position) {
-                let bounds = &cut_position.bounds;
-                let first_uncompacted_offset = bounds.log_start.max(bounds.compacted_to);
-                old.rewind_to(first_uncompacted_offset);
+        let answers = cut.positions(brokers, &ends)?;
+        for ((partition, old), answer) in (0..).zip(&mut from.0).zip(answers) {
+            let readable_from = whole_from(&answer.bounds);
+            if old.is_truncated(&answer, cut)?
+                || readable_from < old.end && old.in_doubt_from(&answer, cut)?.is_some()
+            {
+                old.rewind_to(readable_from);
                 truncated.insert(partition, old.end);
             }
         }
@@ -162,16 +207,17 @@ impl Position {
             if newly_undecided.unwrap_or(basis.end) < old.end {
                 return Err(leader_is_behind(cut));
             }
-            let mut removed = old.resume()..basis.start.max(cut_positions[at].bounds.compacted_to);
-            // With another epoch, the removal may hide a truncation anywhere in the old log.
-            if old.end < removed.end
-                && cut_positions[at].epoch != old.epoch
-                && basis.start < old.end
-            {
-                removed.start = removed.start.min(old.start.max(old.compacted_to));
-            }
-            if !self.0.is_empty() && !removed.is_empty() {
-                step.missing.push((at as i32, removed));
+            let removed_to = basis.start.max(cut_positions[at].bounds.compacted_to);
+            let in_doubt_from = match step.truncated.contains_key(&(at as i32)) {
+                true => Some(read[at].whole_from()),
+                false => old.in_doubt_from(&cut_positions[at], cut)?,
+            };
+            // The log may have had other records there, which cannot be read any more.
+            let in_doubt = in_doubt_from.map(|from| from..old.resume().min(removed_to));
+            for offsets in in_doubt.into_iter().chain(Some(old.resume()..removed_to)) {
+                if !self.0.is_empty() && !offsets.is_empty() {
+                    step.missing.push((at as i32, offsets));
+                }
             }
             let mut records = &committed.records & &old.undecided;
             records |= &committed.records.from(old.end);
