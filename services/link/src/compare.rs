@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use ottla_protocol::batch::{BatchHeader, RecordBatchView};
+use ottla_protocol::continuity::Comparison;
 use ottla_protocol::record::{RecordLimits, Records};
 
 /// The size of the base offset, length and leader epoch at the start of a batch.
@@ -24,11 +25,11 @@ pub fn batches(mut bytes: Bytes) -> impl Iterator<Item = Batch> {
 }
 
 impl Batch {
-    fn start(&self) -> i64 {
+    pub(crate) fn start(&self) -> i64 {
         self.header.base_offset.0
     }
 
-    fn end(&self) -> i64 {
+    pub(crate) fn end(&self) -> i64 {
         self.header.last_offset().0.saturating_add(1)
     }
 
@@ -40,9 +41,17 @@ impl Batch {
         .ok()
     }
 
+    pub(crate) fn compare(&self, other: &Batch) -> Comparison {
+        match self.is_same(other) {
+            Some(true) => Comparison::Same,
+            Some(false) => Comparison::Different,
+            None => Comparison::NotCompared,
+        }
+    }
+
     /// Returns whether both batches come from the same append, or `None` if they have no offset in
     /// common to compare.
-    pub fn is_same(&self, other: &Batch) -> Option<bool> {
+    fn is_same(&self, other: &Batch) -> Option<bool> {
         if self.end() <= other.start() || other.end() <= self.start() {
             return None;
         }

@@ -24,6 +24,9 @@ pub enum Missed {
     Records,
     /// The source's compaction removed tombstones, so deleted keys may remain in the copy.
     Tombstones,
+    /// The source removed the offsets after a change of its leader, together with later ones that
+    /// were not copied. A truncation may have given them other records than the copy got.
+    Replacements,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,6 +76,11 @@ impl fmt::Display for Gap {
                  copied"
             ),
             Missed::Tombstones => write!(out, "may lack tombstones from offset {from} on"),
+            Missed::Replacements => write!(
+                out,
+                "may lack records from offset {from} to {last}, if the source was truncated before \
+                 it removed them"
+            ),
         }
     }
 }

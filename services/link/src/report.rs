@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use ottla_client::cluster::offsets::At;
 use ottla_client::error::{Error, Reason};
+use ottla_protocol::continuity::Position;
 use ottla_service::{Failure, FailureKind};
 use serde::{Deserialize, Serialize};
 
@@ -75,6 +76,9 @@ pub struct Progress {
     /// only if the source reports it.
     #[serde(skip)]
     pub compacted_below: i64,
+    /// The records that the source had at the last check, and its leader epoch then.
+    #[serde(skip)]
+    pub checked: Option<Position>,
     /// When the copy was last caught up or made progress, or when copying began.
     #[serde(skip)]
     pub moved_at: Option<Instant>,

@@ -11,6 +11,8 @@ use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::mirror::{BatchRange, Limits, MIRROR_OF};
 use ottla_client::retry::Backoff;
 use ottla_client::topics;
+use ottla_protocol::continuity::{self, Comparison, Continuity, Evidence, Position};
+use ottla_protocol::types::Offset;
 
 use super::stored::{set_mark, timed_out};
 use crate::compare::{Batch, batches, divergence};
@@ -87,23 +89,37 @@ impl ClusterPair<'_> {
             read(self.here, at, ours.clone()),
             read(self.source, at, shared),
         )?;
-        Ok(match diverged_at {
-            Some(from) => {
-                let from =
-                    first_open_transaction_offset(self.here, at, ours.start..from.max(ours.start))?;
-                Some((from, format!("offsets {from} to {} are only here", end - 1)))
-            }
-            None if end > theirs.high_watermark
-                || ours.is_empty() && end > theirs.log_start_offset =>
-            {
+        // Records that cannot be compared are set aside like those that differ.
+        if let Some(from) = diverged_at {
+            let shared = ours.start..from.max(ours.start);
+            let from = first_open_transaction_offset(self.here, at, shared)?;
+            let why = format!("offsets {from} to {} are only here", end - 1);
+            return Ok(Some((from, why)));
+        }
+        let copy = Position {
+            start: Offset(ours.start),
+            end: Offset(end),
+            ..Position::default()
+        };
+        let log = Evidence {
+            start: Offset(theirs.log_start_offset),
+            high_watermark: Offset(theirs.high_watermark),
+            end: Offset(theirs.high_watermark),
+            last_batch: match ours.is_empty() {
+                true => Comparison::NotCompared,
+                false => Comparison::Same,
+            },
+            ..Evidence::default()
+        };
+        Ok(match continuity::check(&copy, &log) {
+            Continuity::Continues | Continuity::Gap(_) => None,
+            Continuity::LeaderBehind | Continuity::Diverged { .. } | Continuity::Unknown => {
+                let why = "has no record there to compare";
                 Some((
                     end,
-                    format!(
-                        "the partition ends at offset {end}, and has no record there to compare"
-                    ),
+                    format!("the partition ends at offset {end}, and {why}"),
                 ))
             }
-            None => None,
         })
     }
 

@@ -12,7 +12,7 @@ use ottla_client::cluster::offsets::{At, Leaders};
 use ottla_client::error::Outcome;
 use ottla_client::mirror::{BatchRange, Limits};
 use ottla_platform::{now, wall_ms};
-use ottla_protocol::types::TopicId;
+use ottla_protocol::types::{Offset, TopicId};
 use ottla_service::{Context, Failure, Job, JobHandle, Next};
 
 use super::planner::Remote;
@@ -304,6 +304,9 @@ impl Copier {
         self.run.note(at, |progress| {
             progress.advance(end, high_watermark, stamp_ms, wall_ms());
             progress.round = self.round;
+            if let Some(checked) = &mut progress.checked {
+                checked.start = checked.start.max(Offset(range.log_start_offset));
+            }
             if end >= high_watermark {
                 progress.copied_ms = Some(self.asked_ms);
                 progress.is_watched = true;

@@ -3,8 +3,9 @@
 //!
 //! Fetch addresses topics by name, so the cluster id and topic id are verified after the fetch and
 //! before anything is written. After a failure or in a new leader epoch, the source must also still
-//! have the copy's last batch, because a truncated log may have grown again since. Findings are
-//! stored in the cluster metadata before copying continues, because retention removes the evidence.
+//! continue the copy, because a truncated log may have grown again since. A copy has leader epochs
+//! of its own, so its batches are the first evidence. Findings are stored in the cluster metadata
+//! before copying continues, because retention removes the evidence.
 
 use std::ops::Range;
 
@@ -13,14 +14,16 @@ use ottla_client::cluster::offsets::At;
 use ottla_client::error::{Error, Outcome, Reason};
 use ottla_client::mirror::BatchRange;
 use ottla_platform::wall_ms;
+use ottla_protocol::continuity::{self, Comparison, Continuity, Evidence, Position};
+use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_service::Failure;
 
-use super::{Copier, FetchState, ONE_BATCH, all_on};
+use super::{Copier, ONE_BATCH, all_on, has_own_retention};
 use crate::admin::stored;
 use crate::compare::batches;
 use crate::definition::{Link, MISSED_PREFIX, STOPPED_PREFIX, State};
 use crate::gaps::{self, Gap, Missed};
-use crate::layout::{Layout, LocalTopic, stored_stop};
+use crate::layout::{Layout, Leader, LocalTopic, stored_stop};
 use crate::report::{Health, Progress, failed, retrying};
 use crate::run::losses;
 
@@ -47,56 +50,148 @@ impl Copier {
         if let Some(failure) = layout.stops(link, topic) {
             return Err(CheckFailure(failure));
         }
-        let leader = layout.leader(at).filter(|one| one.broker == self.broker);
-        if leader.is_none() {
+        let Some(leader) = layout.leader(at).filter(|one| one.broker == self.broker) else {
             // The broker is no longer the leader, and a follower's log may legitimately end before
             // the copy.
             let cause = "the leader at the source has changed";
             return Err(CheckFailure(retrying(cause)));
-        }
-        let FetchState { end, checked, .. } = self.states[at];
-        let how = match fetched {
-            Ok(range) if range.high_watermark < end => {
+        };
+        let end = self.states[at].end;
+        let index = at.1;
+        let truncated = |how: &str| {
+            format!("the source was truncated: partition {index} {how} below offset {end}")
+        };
+        let range = match fetched {
+            Err(error) if error.reason == Reason::SourceEndsEarlier => {
+                return self.stop(topic, truncated("ends"));
+            }
+            other => other?,
+        };
+        let known = self.run.note(at, |one| one.checked).flatten();
+        let known = known.filter(|known| known.end.0 >= end);
+        match self.continuity(at, leader, known, &range)? {
+            Continuity::Continues => {}
+            Continuity::LeaderBehind => {
                 let cause =
                     format!("the source has not yet committed all records below offset {end}");
                 return Err(CheckFailure(retrying(cause)));
             }
-            Ok(range) if checked == leader || self.continues(at, end)? => {
-                self.states
-                    .entry(at.clone())
-                    .and_modify(|state| state.checked = leader);
-                self.check_retention(link, at, topic, &range)?;
-                if link.state == State::Following {
-                    self.check_compaction(at, topic, &range)?;
-                }
-                return Ok(range);
+            Continuity::Diverged { .. } => {
+                return self.stop(topic, truncated("has different records"));
             }
-            Ok(_) => "has different records",
-            Err(error) if error.reason == Reason::SourceEndsEarlier => "ends",
-            Err(error) => return Err(error.into()),
-        };
-        let index = at.1;
-        let cause = format!("the source was truncated: partition {index} {how} below offset {end}");
-        self.stop(topic, cause)
+            // The offsets from the copy's end on are left to `check_retention`.
+            Continuity::Gap(offsets) if offsets.start.0 < end => {
+                let gap = gap(at, topic, Missed::Replacements, offsets.start.0..end);
+                losses::store(&*self.run.node, &mut self.here, &gap)?;
+            }
+            Continuity::Gap(_) => {}
+            // The source has no record left that the copy is known to lack, so copying goes on.
+            Continuity::Unknown => {
+                let doubt = format!(
+                    "{}-{index} may differ from the source below offset {end}, where no record is \
+                     left to compare",
+                    at.0
+                );
+                let keeps_them = range.log_start_offset < end || has_own_retention(link, topic);
+                // Without an earlier check, nothing shows that the source has had an election.
+                match known.is_some() && keeps_them {
+                    true => self.note_loss(at, topic, "unverified", &doubt)?,
+                    false => tracing::info!(link = self.run.name, "{doubt}"),
+                }
+            }
+        }
+        self.note_checked(at, leader, &range);
+        self.check_retention(link, at, topic, &range)?;
+        if link.state == State::Following {
+            self.check_compaction(at, topic, &range)?;
+        }
+        Ok(range)
     }
 
-    /// Returns whether the source's log continues the copy. Also true if either side has removed
-    /// the copy's last batch, since there is then no evidence against it.
-    fn continues(&mut self, at: &At, end: i64) -> Outcome<bool> {
-        if end == 0 {
-            return Ok(true);
+    fn note_checked(&mut self, at: &At, leader: Leader, range: &BatchRange) {
+        if let Some(state) = self.states.get_mut(at) {
+            state.checked = Some(leader);
         }
-        let ours = last_before(&mut self.here, self.run.node.id(), at, end)?;
-        let theirs = last_before(&mut self.source, self.broker, at, end)?;
-        if ours.is_withheld() || theirs.is_withheld() {
-            let (topic, index) = at;
-            let last = end - 1;
-            return Err(stored::timed_out(format!(
-                "{topic}-{index} currently returns no records at offset {last}"
-            )));
+        let checked = Position {
+            start: Offset(range.log_start_offset),
+            end: Offset(range.end),
+            last_epoch: None,
+            checked_in: (leader.epoch >= 0).then_some(LeaderEpoch(leader.epoch)),
+        };
+        self.run.note(at, |one| one.checked = Some(checked));
+    }
+
+    /// Asks for more evidence until it decides. `known` is the result of this broker's last check.
+    fn continuity(
+        &mut self,
+        at: &At,
+        leader: Leader,
+        known: Option<Position>,
+        range: &BatchRange,
+    ) -> Outcome<Continuity> {
+        let end = range.from;
+        let epoch = LeaderEpoch(leader.epoch);
+        let mut copy = Position {
+            end: Offset(end),
+            ..known.unwrap_or_default()
+        };
+        // The source has not refused the fetch offset as beyond its end.
+        let mut log = Evidence {
+            start: Offset(range.log_start_offset),
+            high_watermark: Offset(range.high_watermark),
+            end: Offset(range.high_watermark.max(end)),
+            leader_epoch: Some(epoch),
+            ..Evidence::default()
+        };
+        let is_checked = self.states[at].checked == Some(leader);
+        // A partition in its first epoch has had no other leader.
+        if is_checked || known.is_none() && leader.epoch == 0 {
+            copy.checked_in = Some(epoch);
         }
-        let both = batches(ours.batches).zip(batches(theirs.batches)).next();
-        Ok(both.and_then(|(ours, theirs)| ours.is_same(&theirs)) != Some(false))
+        if is_checked || end == 0 || range.high_watermark < end {
+            return Ok(continuity::check(&copy, &log));
+        }
+        let ours = batch_at(&mut self.here, self.run.node.id(), at, end - 1)?;
+        let theirs = batch_at(&mut self.source, self.broker, at, end - 1)?;
+        copy.start = copy.start.max(Offset(ours.log_start_offset));
+        if let Some((ours, theirs)) = batches(ours.batches).zip(batches(theirs.batches)).next() {
+            log.last_batch = ours.compare(&theirs);
+        }
+        let is_open = |log: &Evidence| {
+            let answer = continuity::check(&copy, log);
+            matches!(answer, Continuity::Gap(_) | Continuity::Unknown)
+        };
+        if let Some(epoch) = copy.epoch().filter(|_| is_open(&log)) {
+            log.epochs = self.source.end_of_epoch(self.broker, at, epoch)?;
+        }
+        // An older batch can show a truncation, but it cannot rule one out.
+        if is_open(&log) && self.compare_newest(at, log.start.0..end)? == Comparison::Different {
+            log.last_batch = Comparison::Different;
+        }
+        Ok(continuity::check(&copy, &log))
+    }
+
+    /// Searches for the source's last batch among `offsets`, and compares it with the copy's.
+    fn compare_newest(&mut self, at: &At, mut offsets: Range<i64>) -> Outcome<Comparison> {
+        let mut newest = None;
+        while !offsets.is_empty() {
+            let middle = offsets.start.midpoint(offsets.end);
+            let theirs = batch_at(&mut self.source, self.broker, at, middle)?;
+            let found = batches(theirs.batches).next();
+            match found.filter(|batch| batch.start() < offsets.end) {
+                Some(batch) => {
+                    offsets.start = batch.end();
+                    newest = Some(batch);
+                }
+                None => offsets.end = middle,
+            }
+        }
+        let Some(theirs) = newest else {
+            return Ok(Comparison::NotCompared);
+        };
+        let ours = batch_at(&mut self.here, self.run.node.id(), at, theirs.end() - 1)?;
+        let ours = batches(ours.batches).next();
+        Ok(ours.map_or(Comparison::NotCompared, |ours| ours.compare(&theirs)))
     }
 
     /// Records that were gone before the link began to copy the topic are no loss.
@@ -269,4 +364,17 @@ fn last_before(cluster: &mut Cluster, broker: i32, at: &At, end: i64) -> Outcome
     let from = [(at.clone(), end - 1)].into();
     let mut fetched = cluster.fetch_ranges(&all_on(broker, [at]), &from, ONE_BATCH);
     Ok(fetched.remove(at).transpose()?.unwrap_or_default())
+}
+
+/// Fetches the first batch that ends at or after `offset`. Fails if the broker withholds it, so
+/// that it is not taken for a batch that was removed.
+fn batch_at(cluster: &mut Cluster, broker: i32, at: &At, offset: i64) -> Outcome<BatchRange> {
+    let range = last_before(cluster, broker, at, offset + 1)?;
+    if range.is_withheld() {
+        let (topic, index) = at;
+        return Err(stored::timed_out(format!(
+            "{topic}-{index} currently returns no records at offset {offset}"
+        )));
+    }
+    Ok(range)
 }
