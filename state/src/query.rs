@@ -198,6 +198,10 @@ pub enum Want {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
+#[allow(
+    clippy::large_enum_variant,
+    reason = "the largest answer is the most frequent one"
+)]
 pub enum Answer {
     #[serde(rename = "Stand")]
     CutPosition(CutPosition),

@@ -161,12 +161,12 @@ impl Copier {
             let answer = continuity::check(&copy, log);
             matches!(answer, Continuity::Gap(_) | Continuity::Unknown)
         };
-        if let Some(epoch) = copy.epoch().filter(|_| is_open(&log)) {
-            log.epochs = self.source.end_of_epoch(self.broker, at, epoch)?;
-        }
         // An older batch can show a truncation, but it cannot rule one out.
         if is_open(&log) && self.compare_newest(at, log.start.0..end)? == Comparison::Different {
             log.last_batch = Comparison::Different;
+        }
+        if let Some(epoch) = copy.epoch().filter(|_| is_open(&log)) {
+            log.epochs = self.source.end_of_epoch(self.broker, at, epoch)?;
         }
         Ok(continuity::check(&copy, &log))
     }
