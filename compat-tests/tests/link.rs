@@ -496,6 +496,67 @@ fn a_new_link_does_not_forget_the_truncation(a: &str, b: &str) -> Result<()> {
     ottla(b, &create).map(drop)
 }
 
+/// Copies the values `a b c`. The source then loses `b` and `c`, and gets `x y z` at the offsets 1
+/// to 3. `hide` removes some of them while the link cannot see the source.
+fn after_a_hidden_truncation(
+    hide: impl FnOnce(&str) -> Result<()>,
+    check: impl FnOnce(&str) -> Result<()>,
+) -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let source = Broker::start(quick(Settings::new(folder.path())?))?;
+    let copy = Broker::start_ours(quick)?;
+    let (a, b) = (&source.bootstrap().to_owned(), copy.bootstrap());
+    ottla(a, "topic create t -p 1; produce t -k a a")?;
+    let (settings, earlier) = (source.stop()?, folder.path().join("earlier"));
+    let mut cp = Command::new("cp");
+    process::run_ok(cp.arg("-r").arg(settings.data()).arg(&earlier), b"")?;
+    let source = Broker::start(settings)?;
+    ottla(a, "produce t -k b b; produce t -k c c")?;
+    ottla(b, &format!("link create l --from {a} --topics t"))?;
+    soon_equal(a, b, "t")?;
+
+    let settings = source.kill()?;
+    std::fs::remove_dir_all(settings.data())?;
+    std::fs::rename(earlier, settings.data())?;
+    let mut elsewhere = settings.clone();
+    elsewhere.port = free_port()?;
+    let hidden = Broker::start(elsewhere)?;
+    let writes = "produce t -k x x; produce t -k y y; produce t -k y z";
+    ottla(hidden.bootstrap(), writes)?;
+    hide(hidden.bootstrap())?;
+    hidden.stop()?;
+    let _source = Broker::start(settings)?;
+    check(b)
+}
+
+#[test]
+fn a_truncation_stops_a_topic_although_the_last_copied_offset_was_compacted() -> Result<()> {
+    let compact = |source: &str| {
+        let keys = "--set cleanup.policy=compact --set segment.ms=1";
+        ottla(source, &format!("topic config t {keys}"))?;
+        eventually(|| {
+            ottla(source, "produce t -k y z; topic compact t")?;
+            ensure!(!values(source, "t")?.contains('y'));
+            Ok(())
+        })
+    };
+    after_a_hidden_truncation(compact, |copy| {
+        soon_says(copy, "link status l", "the source was truncated")?;
+        assert_eq!(values(copy, "t")?, "a b c");
+        Ok(())
+    })
+}
+
+#[test]
+fn a_gap_after_an_election_also_names_the_offsets_that_may_have_been_replaced() -> Result<()> {
+    let trim = |source: &str| ottla(source, "topic trim t --before 4 --yes").map(drop);
+    after_a_hidden_truncation(trim, |copy| {
+        soon_says(copy, "link status l", "removed offsets 3 to 3")?;
+        assert_eq!(gaps(copy, "l")?, ["t 0..3", "t 3..4"]);
+        Ok(())
+    })
+}
+
 #[test]
 fn markers_and_tombstones_that_compaction_took_first_are_not_missed_silently() -> Result<()> {
     let folder = tempfile::tempdir()?;

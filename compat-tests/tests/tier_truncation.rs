@@ -338,6 +338,20 @@ fn a_restart_without_a_truncation_begins_no_generation() -> Result<()> {
 }
 
 #[test]
+fn records_that_expire_after_an_election_begin_no_generation() -> Result<()> {
+    let source = Source::start(&[])?;
+    source.produce("a", 0..20)?;
+    source.back_up()?;
+    let source = source.restart()?;
+    let quiet = source.seen()?;
+    source.run("topic trim t --before 20 --yes")?;
+    source.produce("b", 20..25)?;
+    let second = source.back_up()?;
+    source.restores(&quiet)?;
+    source.restores(&second)
+}
+
+#[test]
 fn a_log_that_regrows_to_the_end_of_an_unfinished_backup_is_copied_again() -> Result<()> {
     let source = Source::start(TIERED)?;
     source.produce("a", 0..10)?;

@@ -647,3 +647,44 @@ fn a_truncation_that_compaction_hides_is_within_the_offsets_that_a_log_table_nam
     node.configure(LOG.0, LOG.1)?;
     node.has_missed("1 2 4 5", "0 to 3")
 }
+
+#[test]
+fn a_truncation_that_a_trim_hides_is_within_the_offsets_that_a_log_table_names() -> Result<()> {
+    // The log then starts before, at and after the table's end.
+    for (start, rows, offsets) in [
+        (1, "1 3 4 5", "0 to 0"),
+        (2, "1 2 4 5", "0 to 1"),
+        (3, "1 2 5", "0 to 2"),
+    ] {
+        let node = Node::start(&[LOG])?;
+        node.change(0, "a=1")?;
+        node.change(0, "a=2")?;
+        node.has("1 2")?;
+        node.configure("ottla.table", "none")?;
+        let node = node.lose_last_batch()?;
+        node.change(0, "a=3 a=4 b=5")?;
+        node.run(&format!("topic trim t:0 --before {start} --yes"))?;
+        node.configure(LOG.0, LOG.1)?;
+        node.has_missed(rows, offsets)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_log_table_misses_nothing_when_its_records_expire_around_a_restart() -> Result<()> {
+    for restarts_last in [false, true] {
+        let node = Node::start(&[LOG])?;
+        node.change(0, "a=1 b=2")?;
+        node.has("1 2")?;
+        node.configure("ottla.table", "none")?;
+        let mut node = node.restart()?;
+        node.run("topic trim t:0 --before 2 --yes")?;
+        if restarts_last {
+            node = node.restart()?;
+        }
+        node.change(0, "c=3")?;
+        node.configure(LOG.0, LOG.1)?;
+        node.has("1 2 3")?;
+    }
+    Ok(())
+}
