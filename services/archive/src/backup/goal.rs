@@ -30,8 +30,6 @@ pub struct Goal {
     pub(crate) stored: BTreeMap<(TopicId, i32), (u32, i64)>,
     /// The partitions that continue in a later generation than that of their last backup.
     pub(crate) renewed: BTreeMap<(TopicId, i32), u32>,
-    /// The offset below which each log may have been compacted.
-    pub(super) compacted_to: BTreeMap<(TopicId, i32), i64>,
     /// The bounds of each log when its end offset was read.
     pub(super) bounds: BTreeMap<(TopicId, i32), Bounds>,
     /// The leader epochs just after the end offsets were read. No record of the backup is of a
@@ -114,7 +112,6 @@ impl Goal {
         for (partition, bounds) in (0..).zip(bounds) {
             let of = (layout.id, partition);
             partitions.push(marks(bounds, epochs.get(&of).copied()));
-            self.compacted_to.insert(of, bounds.compacted_to);
             self.bounds.insert(of, *bounds);
         }
         let mut leaders = BTreeMap::new();

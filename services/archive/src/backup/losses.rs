@@ -43,7 +43,7 @@ struct Search<'a> {
 impl Goal {
     /// Returns the offset below which the partition's log may have been compacted.
     pub(crate) fn compacted_to(&self, of: (TopicId, i32)) -> i64 {
-        self.compacted_to.get(&of).copied().unwrap_or(0)
+        self.bounds.get(&of).map_or(0, |bounds| bounds.compacted_to)
     }
 
     /// Adds the losses since the last backup to the manifest. Call it when the copy is complete.
