@@ -768,8 +768,9 @@ fn missed_records_are_reported_after_a_failover_a_new_link_and_a_promotion() -> 
         Ok(())
     })?;
 
-    let again = format!("link delete l; link create again --from {a} --topics .*");
-    ottla(b, &again)?;
+    ottla(b, "link delete l")?;
+    soon_has_problems(b, &["missed_records"])?;
+    ottla(b, &format!("link create again --from {a} --topics .*"))?;
     assert_eq!(gaps(b, "again")?, missed);
     let promoted = attempt(b, "link promote again")?;
     let said = promoted.all();
@@ -777,10 +778,7 @@ fn missed_records_are_reported_after_a_failover_a_new_link_and_a_promotion() -> 
     assert!(said.contains("removed offsets 1 to 2"), "{said}");
     assert!(!said.contains("everything"), "{said}");
     soon_has_problems(b, &["missed_records"])?;
-    eventually(|| {
-        ottla(b, "cluster acknowledge-losses; cluster health")?;
-        Ok(())
-    })?;
+    eventually(|| ottla(b, "cluster acknowledge-losses; cluster health"))?;
     assert_eq!(gaps(b, "again")?, missed);
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! Runs the links on one broker. Each link has these jobs: a planner, a copier for each source
 //! broker that leads a needed partition, a metadata sync, which is active on only one broker of the
-//! cluster, and a monitor, which reports to the board. A promoted link has only the monitor.
+//! cluster, and a monitor, which reports to the board. A promoted link has only the monitor. One
+//! further job reports the losses of all links, including deleted ones.
 //!
 //! No progress is stored on disk: a copy resumes at the end of its log.
 
@@ -70,41 +71,53 @@ pub trait Node: Send + Sync {
 
 pub struct Links {
     node: Arc<dyn Node>,
-    /// The running links. `None` once the broker is stopping.
-    runs: Mutex<Option<BTreeMap<String, Started>>>,
+    /// `None` once the broker is stopping.
+    running: Mutex<Option<Running>>,
+}
+
+#[derive(Default)]
+struct Running {
+    links: BTreeMap<String, Started>,
+    /// `None` until the cluster has a gap.
+    losses: Option<JobHandle>,
 }
 
 impl Links {
     pub fn new(node: Arc<dyn Node>) -> Links {
-        let runs = Mutex::new(Some(BTreeMap::new()));
-        Links { node, runs }
+        let running = Mutex::new(Some(Running::default()));
+        Links { node, running }
     }
 
     /// Starts new links, and wakes the jobs of the existing ones.
     pub fn look_again(&self) {
-        let Some(runs) = &mut *self.runs.lock() else {
+        let Some(Running { links, losses }) = &mut *self.running.lock() else {
             return;
         };
-        runs.retain(|_, started| started.run.stored().is_some());
-        for started in runs.values() {
+        match losses {
+            Some(job) => job.wake(),
+            None => *losses = losses::start(&self.node),
+        }
+        links.retain(|_, started| started.run.stored().is_some());
+        for started in links.values() {
             started.monitor.wake();
             started.run.for_each_job(JobHandle::wake);
         }
         for name in self.node.link_names() {
             if let Some(link) = self.node.link(&name) {
-                runs.entry(name)
+                links
+                    .entry(name)
                     .or_insert_with(|| Run::start(&self.node, link));
             }
         }
     }
 
     pub fn stop(&self) {
-        *self.runs.lock() = None;
+        *self.running.lock() = None;
     }
 
     fn all(&self) -> Vec<Arc<Run>> {
-        let runs = self.runs.lock();
-        let all = runs.iter().flat_map(BTreeMap::values);
+        let running = self.running.lock();
+        let all = running.iter().flat_map(|it| it.links.values());
         all.map(|started| Arc::clone(&started.run)).collect()
     }
 

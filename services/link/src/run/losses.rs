@@ -1,15 +1,20 @@
 //! Stores the gaps that a link finds, and reads them for its report and for the board.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use ottla_client::cluster::Cluster;
 use ottla_client::error::Outcome;
 use ottla_platform::wall_ms;
 use ottla_protocol::link::LOSSES;
-use ottla_service::Loss;
+use ottla_service::{Context, CopyKind, Failure, Job, JobHandle, Loss, Next};
 
 use super::Node;
 use crate::admin::stored;
 use crate::definition::link_of;
 use crate::gaps::{self, Gap};
+
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Stores a gap, and forgets those of purged topics. Returns false if the gap was known.
 pub(super) fn store(node: &dyn Node, here: &mut Cluster, new: &Gap) -> Outcome<bool> {
@@ -45,27 +50,36 @@ pub(super) fn of_link(node: &dyn Node, name: &str) -> Vec<Gap> {
     topics.filter(is_of_link).flatten().cloned().collect()
 }
 
-/// Returns a link's losses in this broker's replicas. Followers report them too, so that a change
-/// of leader hides none.
-pub(super) fn lasting(node: &dyn Node, name: &str) -> Vec<Loss> {
-    let mut losses = Vec::new();
-    for gaps in of_link(node, name).chunk_by(Gap::is_of_same_partition) {
-        let Gap {
-            topic_id,
-            partition,
-            ..
-        } = gaps[0];
-        let Some(start) = node.log_start_offset(topic_id, partition) else {
-            continue;
-        };
-        let retention_ms = node.topic(topic_id).and_then(|it| it.retention_ms());
-        let lasting = gaps::lasting(gaps, start, retention_ms, wall_ms());
-        losses.extend(lasting.map(|gap| Loss {
-            topic: gap.topic.as_str().into(),
-            topic_id,
-            partition,
-            offsets: gap.offsets.clone(),
-        }));
+/// Starts the job that reports the gaps to the board, if there are any.
+pub(super) fn start(node: &Arc<dyn Node>) -> Option<JobHandle> {
+    (!node.losses().is_empty()).then(|| {
+        let reporter = node.board().reporter(CopyKind::Link, "copying", "");
+        super::start_alone("link-losses", reporter, Reporting(Arc::clone(node)))
+    })
+}
+
+struct Reporting(Arc<dyn Node>);
+
+impl Job for Reporting {
+    fn step(&mut self, context: &Context) -> Result<Next, Failure> {
+        let all = gaps::parse(&self.0.losses());
+        let partitions = all.chunk_by(Gap::is_of_same_partition);
+        let losses = partitions.filter_map(|gaps| lasting(&*self.0, gaps));
+        context.reporter.set_losses(losses.flatten().collect());
+        Ok(Next::Idle(REPORT_INTERVAL))
     }
-    losses
+}
+
+/// Returns the losses of one partition, if this broker has a replica of it. Followers report them
+/// too, so that a change of leader hides none.
+fn lasting(node: &dyn Node, gaps: &[Gap]) -> Option<Vec<Loss>> {
+    let start = node.log_start_offset(gaps[0].topic_id, gaps[0].partition)?;
+    let retention_ms = node.topic(gaps[0].topic_id)?.retention_ms();
+    let losses = gaps::lasting(gaps, start, retention_ms, wall_ms()).map(|gap| Loss {
+        topic: gap.topic.as_str().into(),
+        topic_id: gap.topic_id,
+        partition: gap.partition,
+        offsets: gap.offsets.clone(),
+    });
+    Some(losses.collect())
 }

@@ -1,4 +1,4 @@
-//! Reports a link to its broker's board: losses, a pause, and topics that fail or stall.
+//! Reports a link to its broker's board: a pause, and topics that fail or stall.
 //!
 //! This job sends no requests, so it also reports while the link's other jobs hang.
 
@@ -9,7 +9,7 @@ use std::time::Duration;
 use ottla_platform::now;
 use ottla_service::{Context, Failure, FailureKind, Job, JobHandle, Next, Reporter};
 
-use super::{Run, losses};
+use super::Run;
 use crate::definition::State;
 use crate::report::Progress;
 
@@ -46,8 +46,6 @@ impl Job for Monitor {
             }
         }
         context.reporter.set_paused(link.state == State::Paused);
-        let losses = losses::lasting(&*self.run.node, &link.name);
-        context.reporter.set_losses(losses);
         Ok(Next::Idle(INTERVAL))
     }
 }
