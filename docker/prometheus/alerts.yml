@@ -176,7 +176,7 @@ groups:
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "A link fails, has stopped or makes no progress"
+          summary: "A link fails, has stopped or does not catch up"
           runbook: "`ottla cluster health` names the link and the cause. Remove the cause before the source's retention removes uncopied records."
       - alert: OttlaCopyMissedRecords
         expr: max by (job, problem) (ottla_health_problems{problem=~"(archive|link|tables|tier)_missed_records"}) > 0

@@ -198,8 +198,9 @@ kinds! {
         "A link fails or has stopped" | "Links fail or have stopped in {count} places"
         "remove the named cause; `ottla link status NAME` shows every partition";
     LINK_OVERDUE "link_overdue" Degraded
-        "A link makes no progress" | "Links make no progress in {count} places"
-        "check that the source cluster answers this broker; `ottla link status NAME` shows the lag";
+        "A link does not catch up" | "Links do not catch up in {count} places"
+        "check that the source answers this broker and that no quota slows the link, or repeat an \
+         interrupted promotion; `ottla link status NAME` shows the state and the lag";
     LINK_MISSED_RECORDS "link_missed_records" Degraded
         "A link has missed records of 1 partition"
         | "Links have missed records of {count} partitions"

@@ -1,10 +1,11 @@
-//! Reports a link to its broker's board: a pause, and topics that fail or stall.
+//! Reports a link to its broker's board: a pause, topics that fail or stall, a backlog that keeps
+//! growing, and a promotion that does not end.
 //!
 //! This job sends no requests, so it also reports while the link's other jobs hang.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ottla_platform::now;
 use ottla_service::{Context, Failure, FailureKind, Job, JobHandle, Next, Reporter};
@@ -16,19 +17,49 @@ use crate::report::Progress;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A partition is overdue if it has neither caught up nor made progress for this long.
 const STALL_MAX: Duration = Duration::from_secs(60);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(60);
+/// A link is overdue if its backlog has grown with every sample for this long. A large backlog
+/// alone is normal during the first copy.
+const GROWTH_MAX: Duration = Duration::from_secs(600);
+/// A promotion that takes longer was probably interrupted, and has left topics read-only.
+const PROMOTION_MAX: Duration = Duration::from_secs(120);
+
+/// The number of offsets by which this broker's partitions are behind.
+#[derive(Default)]
+struct Backlog {
+    sampled_at: Option<Instant>,
+    records: i64,
+    /// `None` unless the last sample was larger than the one before.
+    overdue_at: Option<Instant>,
+}
+
+impl Backlog {
+    fn note(&mut self, records: i64, now: Instant) {
+        if self.sampled_at.is_none_or(|at| now >= at + SAMPLE_INTERVAL) {
+            let overdue_at = self.overdue_at.unwrap_or(now + GROWTH_MAX);
+            self.overdue_at = (records > self.records).then_some(overdue_at);
+            self.sampled_at = Some(now);
+            self.records = records;
+        }
+    }
+}
 
 struct Monitor {
     run: Arc<Run>,
     /// The topics of which this broker leads a partition.
     topics: BTreeMap<String, Reporter>,
+    backlog: Backlog,
+    promotion: Option<Reporter>,
 }
 
 pub(super) fn start(run: &Arc<Run>) -> JobHandle {
     let monitor = Monitor {
         run: Arc::clone(run),
         topics: BTreeMap::new(),
+        backlog: Backlog::default(),
+        promotion: None,
     };
-    let reporter = run.reporter("following the source", &run.name);
+    let reporter = run.reporter("catching up with the source", &run.name);
     super::start_alone("link-monitor", reporter, monitor)
 }
 
@@ -38,23 +69,34 @@ impl Job for Monitor {
             return Ok(Next::Idle(INTERVAL));
         };
         match link.state {
-            State::Following => self.report_topics(),
-            State::Paused => self.expect_no_progress(),
-            State::Promoting | State::Promoted => {
-                self.topics.clear();
-                self.run.stop_jobs();
-            }
+            State::Following => self.report_progress(),
+            _ => self.expect_no_progress(),
         }
+        if link.state.has_ended() {
+            self.run.stop_jobs();
+        }
+        if link.state != State::Promoting {
+            self.promotion = None;
+        } else if self.promotion.is_none() {
+            let reporter = self.run.reporter("the promotion", &link.name);
+            reporter.set_deadline(Some(now() + PROMOTION_MAX));
+            self.promotion = Some(reporter);
+        }
+        context.reporter.set_deadline(self.backlog.overdue_at);
         context.reporter.set_paused(link.state == State::Paused);
         Ok(Next::Idle(INTERVAL))
     }
 }
 
 impl Monitor {
-    fn report_topics(&mut self) {
+    fn report_progress(&mut self) {
         let run = &self.run;
+        let all = run.reported();
+        let behind = all.iter().filter_map(Progress::lag_records);
+        self.backlog
+            .note(behind.fold(0, i64::saturating_add), now());
         let mut before = std::mem::take(&mut self.topics);
-        for partitions in run.reported().chunk_by(|one, next| one.at.0 == next.at.0) {
+        for partitions in all.chunk_by(|one, next| one.at.0 == next.at.0) {
             let topic = &partitions[0].at.0;
             let new = || run.reporter("copying a topic", &format!("{}/{topic}", run.name));
             let reporter = before.remove(topic).unwrap_or_else(new);
@@ -73,9 +115,32 @@ impl Monitor {
 
     fn expect_no_progress(&mut self) {
         self.topics.clear();
+        self.backlog = Backlog::default();
         self.run.for_each_job(|job| job.reporter().clear());
         for progress in self.run.progress.lock().values_mut() {
             progress.moved_at = Some(now());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backlog_is_overdue_only_while_it_grows_with_every_sample() {
+        let start = now();
+        let mut backlog = Backlog::default();
+        let mut is_overdue = |minute: u32, records| {
+            let at = start + SAMPLE_INTERVAL * minute;
+            backlog.note(records, at);
+            // A dip between two samples does not count.
+            backlog.note(0, at + INTERVAL);
+            backlog.overdue_at.is_some_and(|overdue_at| overdue_at < at)
+        };
+        assert!(!(0..20).any(|minute| is_overdue(minute, 1_000 - i64::from(minute))));
+        assert!(!(20..=30).any(|minute| is_overdue(minute, 1_000 + i64::from(minute))));
+        assert!(is_overdue(31, 2_000));
+        assert!(!is_overdue(32, 1_999));
     }
 }

@@ -128,5 +128,11 @@ fn a_hung_link_is_overdue_until_it_is_paused_or_promoted_and_delays_no_other() {
     until(|| matches!(condition_of("hung/orders"), Some(Condition::Overdue(_))));
 
     change_to(State::Promoting);
+    until(|| {
+        let duties = in_an_hour().into_iter().map(|it| it.subject.duty);
+        duties.eq(["the promotion"; 2])
+    });
+
+    change_to(State::Promoted);
     until(|| conditions().is_empty());
 }
