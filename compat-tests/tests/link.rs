@@ -681,6 +681,7 @@ fn a_promotion_names_what_was_left_out_or_missed_long_before() -> Result<()> {
     )?;
     ottla(b, "link resume l")?;
     soon_equal(a, b, "t")?;
+    soon_says(b, "cluster health -o json", "their names are taken: taken")?;
     let _copy = Broker::start(copy.kill()?)?;
     for line in ["link promote l", "link promote l", "link status l"] {
         let said = attempt(b, line)?.all();

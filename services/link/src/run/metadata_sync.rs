@@ -13,14 +13,14 @@ use std::time::Duration;
 use ottla_client::cluster::offsets::{EARLIEST, Leaders};
 use ottla_client::cluster::{Cluster, accepted};
 use ottla_client::configuration::{self, Resource, SOURCE_TOPIC};
-use ottla_client::error::Outcome;
+use ottla_client::error::{Outcome, Reason};
 use ottla_client::mirror::MIRROR_OF;
 use ottla_client::topics;
 use ottla_platform::{elapsed, now};
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::messages::describe_configs_response::DescribeConfigsResult;
 use ottla_protocol::types::BrokerId;
-use ottla_service::{Context, Failure, Job, JobHandle, Next, pick_owner};
+use ottla_service::{Context, Failure, FailureKind, Job, JobHandle, Next, pick_owner};
 
 use super::Run;
 use crate::admin::stored;
@@ -43,6 +43,8 @@ struct MetadataSync<'a> {
     source: Cluster,
     here: Cluster,
     notes: Vec<String>,
+    /// The source's topics that are left out because other topics here have their names.
+    taken: Vec<String>,
     first_failure: Option<Failure>,
     /// The pending updates to the link's metadata keys from this round.
     records: Vec<(String, Option<String>)>,
@@ -92,7 +94,11 @@ impl Job for SyncJob {
             }
             round.last_error = outcome.as_ref().err().map(|it| it.cause.clone());
             report(&run, round, notes);
-            outcome.map(|()| self.pause)
+            // A taken name is no failure of the round, because it must not prevent a promotion.
+            match &outcome?[..] {
+                [] => Ok(self.pause),
+                taken => Err(names_taken(taken)),
+            }
         })
     }
 
@@ -102,13 +108,13 @@ impl Job for SyncJob {
 }
 
 impl SyncJob {
-    /// Runs one round, and returns its first failure.
+    /// Runs one round. Returns the names that are taken, or the first failure.
     fn sync(
         &mut self,
         link: &Link,
         round: &mut Round,
         notes: &mut Vec<String>,
-    ) -> Result<(), Failure> {
+    ) -> Result<Vec<String>, Failure> {
         let run = &*self.run;
         let here = self.here.take().map_or_else(|| run.node.connect(), Ok);
         let seen = run.source_metadata(link, self.source.take());
@@ -124,6 +130,7 @@ impl SyncJob {
             source,
             here: here.map_err(failed)?,
             notes: Vec::new(),
+            taken: Vec::new(),
             first_failure: None,
             records: Vec::new(),
         };
@@ -135,7 +142,21 @@ impl SyncJob {
         self.source = Some(sync.source);
         self.here = Some(sync.here);
         *notes = sync.notes;
-        sync.first_failure.map_or(Ok(()), Err)
+        sync.first_failure.map_or(Ok(sync.taken), Err)
+    }
+}
+
+/// The failure is transient, because a failback takes over such topics after it has created the
+/// link.
+fn names_taken(names: &[String]) -> Failure {
+    let hint = "delete the topic in this cluster, or create the link again with --topics that do \
+                not match it";
+    let names = names.join(", ");
+    Failure {
+        kind: FailureKind::Transient,
+        id: Reason::LinkTopicInUse.id(),
+        cause: format!("topics are left out, because their names are taken: {names:.300}"),
+        hint: Some(hint.to_owned()),
     }
 }
 
@@ -175,6 +196,7 @@ impl MetadataSync<'_> {
                 None if node.has_topic(name) => {
                     self.notes
                         .push(format!("topic \"{name}\" is left out: its name is taken"));
+                    self.taken.push(name.clone());
                 }
                 copy => {
                     leaders.extend(copy.into_iter().flat_map(LocalTopic::partitions));
