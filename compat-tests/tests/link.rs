@@ -612,6 +612,48 @@ fn markers_and_tombstones_that_compaction_took_first_are_not_missed_silently() -
 }
 
 #[test]
+fn a_restart_during_the_first_copy_of_a_compacted_topic_is_no_loss() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let source = Broker::start_ours(|it| {
+        let it = quick(it).with("log.cleaner.backoff.ms", 20);
+        it.with("fetch.max.bytes", 1024)
+    })?;
+    let copy = Broker::start(quick(Settings::new(folder.path())?))?;
+    let (a, b) = (source.bootstrap(), &copy.bootstrap().to_owned());
+    ottla(
+        a,
+        "topic create t -p 1 -c cleanup.policy=compact -c segment.ms=1 \
+        -c min.cleanable.dirty.ratio=0 -c delete.retention.ms=1",
+    )?;
+    let record = |key: u8| client::Record {
+        key: Some(vec![key]),
+        ..client::value_record(&[b'x'; 2_000])
+    };
+    let records = Vec::from_iter((0..100).map(record));
+    client::produce(a, "t", 0, &records, &[("batch.num.messages", "1")])?;
+    client::change(a, "t", 0, "gone")?;
+    let read = |at: &str| client::read_to_end(at, "t", 0, &[]);
+    eventually(|| {
+        ottla(a, "produce t -k other last")?;
+        ensure!(read(a)?.iter().all(|record| record.value.is_some()));
+        Ok(())
+    })?;
+    // Each fetch returns one record, and the quota keeps the link far from the removed tombstone.
+    let quota = |rate| format!("quota set --client-id ottla-link-l consumer_byte_rate={rate}");
+    ottla(a, &quota(1_000))?;
+    ottla(b, &format!("link create l --from {a} --topics t"))?;
+    ottla(b, "consume t -n 1; link pause l")?;
+    ensure!(client::watermarks(b, "t", 0)?.1 < 100);
+
+    let _copy = Broker::start(copy.kill()?)?;
+    ottla(a, &quota(1_000_000_000))?;
+    ottla(b, "link resume l")?;
+    soon_says(b, "consume t -e", "last")?;
+    assert_eq!(gaps(b, "l")?, [""; 0]);
+    Ok(())
+}
+
+#[test]
 fn the_way_back_is_open_after_retention_and_a_copy_keeps_its_own_past() -> Result<()> {
     let (east, west) = (Broker::start_ours(quick)?, Broker::start_ours(quick)?);
     let (a, b) = (east.bootstrap(), west.bootstrap());

@@ -19,6 +19,7 @@ pub(crate) const STOPPED_PREFIX: &str = "stopped.";
 pub(crate) const MISSED_PREFIX: &str = "missed.";
 pub(crate) const FOLLOWED_PREFIX: &str = "followed.";
 pub(crate) const BEGAN_PREFIX: &str = "began.";
+pub(crate) const FIRST_FETCH_PREFIX: &str = "first.";
 pub(crate) const LACKS_PREFIX: &str = "lacks.";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -74,6 +75,10 @@ pub struct Link {
     pub followed: Keys,
     /// For each topic name, the source's start offsets when copying [began](crate::gaps::began).
     pub began: Keys,
+    /// For each compacted partition whose first copy took several fetches: the offset below which
+    /// the source was compacted at the first one, a comma, and its time. Keyed by the local topic
+    /// id, a dot, and the partition.
+    pub first_fetches: Keys,
     /// `topics`, compiled when it is first needed.
     pub pattern: OnceLock<Result<Regex, regex::Error>>,
 }
@@ -104,6 +109,7 @@ impl Link {
             lacks: below(LACKS_PREFIX),
             followed: below(FOLLOWED_PREFIX),
             began: below(BEGAN_PREFIX),
+            first_fetches: below(FIRST_FETCH_PREFIX),
             pattern: OnceLock::new(),
         }
     }

@@ -21,7 +21,7 @@ use ottla_service::Failure;
 use super::{Copier, ONE_BATCH, all_on, has_own_retention};
 use crate::admin::stored;
 use crate::compare::batches;
-use crate::definition::{Link, MISSED_PREFIX, STOPPED_PREFIX, State};
+use crate::definition::{FIRST_FETCH_PREFIX, Link, MISSED_PREFIX, STOPPED_PREFIX, State};
 use crate::gaps::{self, Gap, Missed};
 use crate::layout::{Layout, Leader, LocalTopic, stored_stop};
 use crate::report::{Health, Progress, failed, retrying};
@@ -103,7 +103,7 @@ impl Copier {
         self.note_checked(at, leader, &range);
         self.check_retention(link, at, topic, &range)?;
         if link.state == State::Following {
-            self.check_compaction(at, topic, &range)?;
+            self.check_compaction(link, at, topic, &range)?;
         }
         Ok(range)
     }
@@ -224,6 +224,7 @@ impl Copier {
     /// needs.
     fn check_compaction(
         &mut self,
+        link: &Link,
         at: &At,
         topic: &LocalTopic,
         range: &BatchRange,
@@ -231,9 +232,20 @@ impl Copier {
         let from = range.from;
         let now_ms = wall_ms();
         let (compacted_below, purged_below) = range.compaction().unzip();
+        let key = format!("{}.{}", topic.id, at.1);
+        let first_fetch = link.first_fetches.get(&key);
         // The source's log starts at or after the end of the copy, so none of the copy's existing
         // records remain.
         if from <= range.log_start_offset {
+            // The copy needs no tombstone that is gone by now. A restart must not forget that.
+            let ends_early = match compacted_below {
+                Some(below) => range.end < below,
+                None => topic.delete_retention_ms().is_some() && range.end < range.high_watermark,
+            };
+            if ends_early && !range.batches.is_empty() && first_fetch.is_none() {
+                let value = format!("{},{now_ms}", compacted_below.unwrap_or(0));
+                self.store(format!("{FIRST_FETCH_PREFIX}{key}"), value)?;
+            }
             self.run.note(at, |one| {
                 one.fresh_ms = Some(now_ms);
                 one.is_watched = true;
@@ -243,7 +255,11 @@ impl Copier {
         }
         let records = range.headers().map(|one| i64::from(one.record_count));
         let is_dense = records.sum::<i64>() >= range.end - from;
-        let known = self.run.note(at, |one| one.clone()).unwrap_or_default();
+        let mut known = self.run.note(at, |one| one.clone()).unwrap_or_default();
+        if let Some((below, ms)) = first_fetch.and_then(|value| value.split_once(',')) {
+            known.compacted_below = known.compacted_below.max(below.parse().unwrap_or(0));
+            known.fresh_ms = known.fresh_ms.max(ms.parse().ok());
+        }
         let (why, is_sure) = match (purged_below, topic.delete_retention_ms()) {
             _ if is_dense => return Ok(()),
             (Some(below), _) if below > from.max(known.compacted_below) => {
