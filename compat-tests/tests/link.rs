@@ -496,10 +496,10 @@ fn a_new_link_does_not_forget_the_truncation(a: &str, b: &str) -> Result<()> {
     ottla(b, &create).map(drop)
 }
 
-/// Copies the values `a b c`. The source then loses `b` and `c`, and gets `x y z` at the offsets 1
-/// to 3. `hide` removes some of them while the link cannot see the source.
+/// Copies the values `a b c`. The source then loses `b` and `c`, and gets `x y` at their offsets.
+/// `hide` gets the addresses of the source and of the copy while the link cannot see the source.
 fn after_a_hidden_truncation(
-    hide: impl FnOnce(&str) -> Result<()>,
+    hide: impl FnOnce(&str, &str) -> Result<()>,
     check: impl FnOnce(&str) -> Result<()>,
 ) -> Result<()> {
     let folder = tempfile::tempdir()?;
@@ -521,9 +521,8 @@ fn after_a_hidden_truncation(
     let mut elsewhere = settings.clone();
     elsewhere.port = free_port()?;
     let hidden = Broker::start(elsewhere)?;
-    let writes = "produce t -k x x; produce t -k y y; produce t -k y z";
-    ottla(hidden.bootstrap(), writes)?;
-    hide(hidden.bootstrap())?;
+    ottla(hidden.bootstrap(), "produce t -k x x; produce t -k y y")?;
+    hide(hidden.bootstrap(), b)?;
     hidden.stop()?;
     let _source = Broker::start(settings)?;
     check(b)
@@ -531,7 +530,7 @@ fn after_a_hidden_truncation(
 
 #[test]
 fn a_truncation_stops_a_topic_although_the_last_copied_offset_was_compacted() -> Result<()> {
-    let compact = |source: &str| {
+    let compact = |source: &str, _: &str| {
         let keys = "--set cleanup.policy=compact --set segment.ms=1";
         ottla(source, &format!("topic config t {keys}"))?;
         eventually(|| {
@@ -549,10 +548,25 @@ fn a_truncation_stops_a_topic_although_the_last_copied_offset_was_compacted() ->
 
 #[test]
 fn a_gap_after_an_election_also_names_the_offsets_that_may_have_been_replaced() -> Result<()> {
-    let trim = |source: &str| ottla(source, "topic trim t --before 4 --yes").map(drop);
+    let trim = |source: &str, _: &str| {
+        ottla(source, "produce t -k y z; topic trim t --before 4 --yes").map(drop)
+    };
     after_a_hidden_truncation(trim, |copy| {
         soon_says(copy, "link status l", "removed offsets 3 to 3")?;
         assert_eq!(gaps(copy, "l")?, ["t 0..3", "t 3..4"]);
+        Ok(())
+    })
+}
+
+#[test]
+fn a_copy_with_its_own_retention_reports_a_truncation_that_a_trim_at_its_end_hides() -> Result<()> {
+    let trim = |source: &str, copy: &str| {
+        ottla(copy, "topic config t --set retention.ms=-1")?;
+        ottla(source, "topic trim t --before 3 --yes").map(drop)
+    };
+    after_a_hidden_truncation(trim, |copy| {
+        soon_has_problems(copy, &["missed_records"])?;
+        assert_eq!(gaps(copy, "l")?, ["t 0..3"]);
         Ok(())
     })
 }

@@ -24,8 +24,8 @@ pub enum Missed {
     Records,
     /// The source's compaction removed tombstones, so deleted keys may remain in the copy.
     Tombstones,
-    /// The source removed the offsets after a change of its leader, together with later ones that
-    /// were not copied. A truncation may have given them other records than the copy got.
+    /// The source removed the offsets after a change of its leader, before the link had compared
+    /// them. A truncation may have given them other records than the copy got.
     Replacements,
 }
 

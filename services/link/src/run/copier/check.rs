@@ -85,20 +85,7 @@ impl Copier {
                 losses::store(&*self.run.node, &mut self.here, &gap)?;
             }
             Continuity::Gap(_) => {}
-            // The source has no record left that the copy is known to lack, so copying goes on.
-            Continuity::Unknown => {
-                let doubt = format!(
-                    "{}-{index} may differ from the source below offset {end}, where no record is \
-                     left to compare",
-                    at.0
-                );
-                let keeps_them = range.log_start_offset < end || has_own_retention(link, topic);
-                // Without an earlier check, nothing shows that the source has had an election.
-                match known.is_some() && keeps_them {
-                    true => self.note_loss(at, topic, "unverified", &doubt)?,
-                    false => tracing::info!(link = self.run.name, "{doubt}"),
-                }
-            }
+            Continuity::Unknown => self.note_doubt(link, at, topic, known, &range)?,
         }
         self.note_checked(at, leader, &range);
         self.check_retention(link, at, topic, &range)?;
@@ -106,6 +93,36 @@ impl Copier {
             self.check_compaction(link, at, topic, &range)?;
         }
         Ok(range)
+    }
+
+    /// Reports that nothing rules out a truncation. Copying goes on, because retention and
+    /// compaction also remove the evidence from logs that were never truncated.
+    fn note_doubt(
+        &mut self,
+        link: &Link,
+        at: &At,
+        topic: &LocalTopic,
+        known: Option<Position>,
+        range: &BatchRange,
+    ) -> Outcome {
+        let end = range.from;
+        let keeps_more = has_own_retention(link, topic);
+        // The source has had an election since the last check, and has removed these offsets.
+        let removed = known.map(|known| known.start.0..range.log_start_offset);
+        if let Some(offsets) = removed.filter(|offsets| keeps_more && !offsets.is_empty()) {
+            let gap = gap(at, topic, Missed::Replacements, offsets);
+            return losses::store(&*self.run.node, &mut self.here, &gap).map(drop);
+        }
+        let has_records = self.run.node.log_start_offset(topic.id, at.1) < Some(end);
+        if has_records && (keeps_more || range.log_start_offset < end) {
+            let doubt = format!(
+                "{}-{} may differ from the source below offset {end}, where no record is left to \
+                 compare",
+                at.0, at.1
+            );
+            self.note_loss(at, topic, "unverified", &doubt)?;
+        }
+        Ok(())
     }
 
     fn note_checked(&mut self, at: &At, leader: Leader, range: &BatchRange) {
