@@ -8,7 +8,6 @@ use ottla_protocol::health::NOT_AUTHORIZED;
 use ottla_protocol::health::losses::{MissedRecords, RESOURCE_TYPE, merged};
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use ottla_protocol::messages::describe_configs_request::DescribeConfigsResource;
 
 use super::survey::Survey;
 use crate::cluster::{Cluster, accepted, str_bytes};
@@ -42,13 +41,7 @@ pub fn acknowledge(cluster: &mut Cluster) -> Outcome<Vec<MissedRecords>> {
         keys.push(loss.key());
     }
     let names = new.iter().map(MissedRecords::resource_name);
-    let mut changes = Ranges::from_iter(names.map(|name| (name.clone(), reported[&name].clone())));
-    // An archive may still report losses of a deleted topic, so every broker must have answered.
-    if before.absent.is_empty() {
-        let obsolete = of_deleted_topics(cluster)?.into_iter();
-        let obsolete = obsolete.filter(|name| !reported.contains_key(name));
-        changes.extend(obsolete.map(|name| (name, Vec::new())));
-    }
+    let changes = Ranges::from_iter(names.map(|name| (name.clone(), reported[&name].clone())));
     store(cluster, &changes)?;
     wait_until_applied(cluster, &changes)?;
     Ok(new)
@@ -67,18 +60,6 @@ fn survey(cluster: &mut Cluster) -> Outcome<Survey> {
 fn new_losses(survey: &Survey) -> Vec<MissedRecords> {
     let new = survey.losses.iter().filter(|loss| !loss.is_acknowledged);
     merged(new.cloned().collect())
-}
-
-/// Returns the resources whose topics no longer exist.
-fn of_deleted_topics(cluster: &mut Cluster) -> Outcome<Vec<String>> {
-    let all = DescribeConfigsResource::default().with_resource_type(RESOURCE_TYPE);
-    let request = api::DescribeConfigsRequest::default().with_resources(vec![all]);
-    let mut names = Vec::new();
-    for result in cluster.any(|_| request)?.results {
-        accepted(DOING, result.error_code, result.error_message)?;
-        names.extend(result.configs.iter().map(|row| row.name.to_string()));
-    }
-    Ok(names)
 }
 
 fn store(cluster: &mut Cluster, changes: &Ranges) -> Outcome {

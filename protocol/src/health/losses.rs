@@ -1,9 +1,9 @@
 //! The records that copies have missed, and how an operator acknowledges them.
 //!
 //! An acknowledgement is the configuration of a private resource, which stands for one copy of one
-//! partition and has a key for each range of offsets. AlterConfigs replaces these keys.
-//! DescribeConfigs returns them or, for the empty name, the resources of topics that no longer
-//! exist. A resource is named by the topic's id, so it never applies to another topic.
+//! partition and has a key for each range of offsets. AlterConfigs replaces these keys, and
+//! DescribeConfigs returns them. A resource is named by the topic's id, so it never applies to
+//! another topic. It outlasts its topic, as the topic's backups do.
 
 use std::ops::Range;
 

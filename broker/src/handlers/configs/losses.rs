@@ -9,19 +9,13 @@ use ottla_protocol::messages::describe_configs_response::DescribeConfigsResource
 
 use crate::errors::Failure;
 use crate::handlers::wire::{owned, text};
-use crate::observe::copies::acknowledgements::{acknowledgement_name, resource};
+use crate::observe::copies::acknowledgements::resource;
 
-/// Returns the acknowledged ranges of a resource. For the empty name, it returns the resources
-/// whose topics no longer exist.
+/// Returns the acknowledged ranges of a resource.
 pub(super) fn rows(image: &MetadataImage, name: &str) -> Vec<Row> {
-    let row = |name: &str| Row::default().with_name(text(name));
-    if !name.is_empty() {
-        let keys = image.configs.of(&resource(name)).keys();
-        return keys.map(|key| row(key)).collect();
-    }
-    let is_gone = |name: &&str| topic_of(name).is_some_and(|id| image.topics.by_id(id).is_none());
-    let names = image.configs.resources().filter_map(acknowledgement_name);
-    names.filter(is_gone).map(row).collect()
+    let keys = image.configs.of(&resource(name)).keys();
+    keys.map(|key| Row::default().with_name(text(key)))
+        .collect()
 }
 
 pub(super) fn replace(
@@ -31,7 +25,8 @@ pub(super) fn replace(
 ) -> Result<ConfigAlteration, Failure> {
     if Level::of(image) < Level::ACKNOWLEDGED_LOSSES {
         return Err(Failure::invalid_request(
-            "losses can be acknowledged only after `ottla cluster upgrade --finalize`",
+            "losses can be acknowledged only after `ottla cluster upgrade --finalize`; until then, \
+             use `ottla cluster health --ignore-copies`",
         ));
     }
     if topic_of(name).is_none() || wanted.iter().any(|(key, _)| offsets_of(key).is_none()) {

@@ -194,23 +194,15 @@ fn an_acknowledgement_covers_only_its_copy_its_topic_and_its_offsets() {
 }
 
 #[test]
-fn acknowledgements_are_no_groups_and_those_of_deleted_topics_can_be_removed() {
+fn acknowledgements_are_no_groups() {
     let test = TestBroker::new();
-    test.create_topic("t", 1);
-    let ids = [TopicId(test.topic_id("t")), TopicId::ZERO];
-    let [live, gone] = ids.map(|id| format!("link_missed_records/{id}/0"));
-    for name in [&live, &gone] {
-        assert_eq!(replace(&test, RESOURCE_TYPE, name, &["0-0"]).0, 0);
-    }
+    let name = format!("link_missed_records/{}/0", TopicId::ZERO);
+    assert_eq!(replace(&test, RESOURCE_TYPE, &name, &["0-0"]).0, 0);
     let groups = api::ListConfigResourcesRequest::default().with_resource_types(vec![GROUP]);
     assert!(test.call(1, groups).config_resources.is_empty());
-    let as_group = replace(&test, GROUP, &format!("\0losses/{live}"), &[]);
+    let as_group = replace(&test, GROUP, &format!("\0losses/{name}"), &[]);
     assert_eq!(as_group, ErrorCode::INVALID_REQUEST);
-
-    assert_eq!(described(&test, ""), [gone.as_str()]);
-    assert_eq!(replace(&test, RESOURCE_TYPE, &gone, &[]).0, 0);
-    assert_eq!(described(&test, ""), [""; 0]);
-    assert_eq!(described(&test, &live), ["0-0"]);
+    assert_eq!(described(&test, &name), ["0-0"]);
 }
 
 #[test]
