@@ -800,18 +800,19 @@ fn missed_records_are_reported_after_a_failover_a_new_link_and_a_promotion() -> 
     ottla(
         a,
         "produce t b c d; topic trim t --before 3 --yes;
-        produce empty a b c; topic trim empty --before 2 --yes",
+        produce empty a b c; topic trim empty --before 2 --yes;
+        topic create new -p 1; produce new a b; topic trim new --before 1 --yes",
     )?;
     soon_has_problems(b, &["missed_records", "paused"])?;
     ottla(b, "link resume l")?;
-    for topic in ["empty", "old", "t"] {
+    for topic in ["empty", "new", "old", "t"] {
         let expected = client::watermarks(a, topic, 0)?;
         eventually(|| {
             ensure!(client::watermarks(b, topic, 0)? == expected, "{topic}");
             Ok(())
         })?;
     }
-    let missed = ["empty 0..2", "t 1..3"];
+    let missed = ["empty 0..2", "new 0..1", "t 1..3"];
     assert_eq!(gaps(b, "l")?, missed);
 
     let leader = copy.places("t")?[0].leader;

@@ -249,7 +249,13 @@ impl MetadataSync<'_> {
         let starts = self.source.list_offsets_at(&leaders, &asked, EARLIEST);
         let starts = starts.unwrap_or_default();
         for (name, topic) in source.topics.iter().filter(|(name, _)| is_new(name)) {
-            let start_of = |index| starts.get(&(name.clone(), index)).copied();
+            // A topic that is newer than the link may have lost records while that was paused.
+            let is_due_whole =
+                !began.contains_key(name) && topic.id.created_ms() > Some(self.link.created_ms);
+            let start_of = |index| match is_due_whole {
+                true => Some(0),
+                false => starts.get(&(name.clone(), index)).copied(),
+            };
             let record = gaps::began((0..topic.count()).map(start_of));
             if began.get(name) != record.as_ref() {
                 self.records.push((format!("{BEGAN_PREFIX}{name}"), record));
