@@ -249,7 +249,7 @@ impl MetadataSync<'_> {
         let starts = self.source.list_offsets_at(&leaders, &asked, EARLIEST);
         let starts = starts.unwrap_or_default();
         for (name, topic) in source.topics.iter().filter(|(name, _)| is_new(name)) {
-            // A topic that is newer than the link may have lost records while that was paused.
+            // The link is due all records of a newer topic, also if it was paused at its creation.
             let is_due_whole =
                 !began.contains_key(name) && topic.id.created_ms() > Some(self.link.created_ms);
             let start_of = |index| match is_due_whole {

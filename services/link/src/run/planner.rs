@@ -57,8 +57,8 @@ impl Planner {
             assign(run, BTreeMap::new());
             return Ok(());
         }
-        // The copiers may reach a source that returns before this job does. They must then know a
-        // retention that the copy got in the meantime.
+        // After an outage, the copiers may reach the source before this job does. They must then
+        // know a retention that the copy got in the meantime.
         for share in run.shares.lock().values_mut() {
             let current = share.keys().filter_map(|at| led.get_key_value(at));
             *share = Share::from_iter(current.map(|(at, it)| (at.clone(), Arc::clone(it))));
