@@ -27,13 +27,6 @@ pub struct ArchiveConfig {
     pub selection: TopicSelection,
 }
 
-impl ArchiveConfig {
-    /// Returns true if this broker archives `topic`.
-    pub fn includes(&self, topic: &str) -> bool {
-        self.url.is_some() && self.selection.includes(topic)
-    }
-}
-
 /// The topics that [`TOPICS_KEY`] and [`EXCLUDE_KEY`] select.
 #[derive(Clone, Debug, Default)]
 pub struct TopicSelection {

@@ -393,8 +393,7 @@ impl<'a> Leader<'a> {
         others: &[ObjectName],
         from: i64,
     ) -> Result<Option<(Entry, Builder)>, TierError> {
-        let config = self.tier.config();
-        let object_bytes = config.tier.object_bytes;
+        let object_bytes = self.tier.config().tier.object_bytes;
         let ends = self.state.index.swept_to.0 + 1..=self.view.marks.last_stable_offset.0;
         let fits = |it: &&ObjectName| {
             it.name.offsets.contains(&from)
@@ -403,7 +402,7 @@ impl<'a> Leader<'a> {
         };
         let best = others.iter().rfind(fits);
         // A prune may be deleting the objects of a topic that is no longer backed up.
-        let Some(best) = best.filter(|_| config.archive.includes(&self.partition.topic)) else {
+        let Some(best) = best.filter(|_| self.tier.hold.is_archived(&self.partition.topic)) else {
             return Ok(None);
         };
         let mut pieces = match self.download(best).await {

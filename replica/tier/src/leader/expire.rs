@@ -46,7 +46,9 @@ impl Leader<'_> {
         let root = &mut edit.root;
         let retention = &self.view.retention;
         let log_start = self.state.start.0;
-        let permit = (self.partition).permit(Reason::TierRetention, ALL_OFFSETS.end)?;
+        let permit = self
+            .partition
+            .permit(Reason::TierRetention, ALL_OFFSETS.end)?;
         let kept_from = permit.end().0;
         let is_held = oldest.first().is_some_and(|first| first.end() > kept_from);
         if is_held && !Leader::has_passed_root(&self.view) {

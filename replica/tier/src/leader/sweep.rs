@@ -10,7 +10,6 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use ottla_controller::tier::TierIndex;
-use ottla_protocol::types::Offset;
 use ottla_storage::archive::{IndexName, Kind, Name, folder, index_folder};
 
 use super::Leader;
@@ -41,7 +40,7 @@ impl Leader<'_> {
         let tier = self.tier;
         let of = self.of;
         let root = tier.root(of, &self.state).await?;
-        let is_archived = tier.config().archive.includes(&self.partition.topic);
+        let is_archived = tier.hold.is_archived(&self.partition.topic);
         let is_backed_up = is_archived || tier.has_backup(of.0).await?;
         let cursor = match &sweep.cursor {
             Some(cursor) => cursor.clone(),
@@ -98,7 +97,7 @@ impl Leader<'_> {
                 version: self.state.index.version + 1,
                 ..self.state.index.clone()
             };
-            self.commit(Some(index), Offset::ZERO, garbage).await?;
+            self.commit(Some(index), None, garbage).await?;
         }
         for lack in lacks {
             if !self.repair(lack.offsets).await? {
