@@ -23,7 +23,6 @@ use crate::clock::Clock;
 use crate::deletion::{Guard, Permit};
 use crate::live_config::LiveConfig;
 use crate::metadata::MetadataCache;
-use crate::table_hold::TableHold;
 
 const LOG_EVERY_MS: i64 = 60_000;
 
@@ -43,10 +42,11 @@ pub struct Hold {
     metadata: Arc<MetadataCache>,
     clock: Arc<dyn Clock>,
     archived: ArcSwap<BTreeMap<TopicId, Archived>>,
+    /// The ends of each topic's table, indexed by partition.
+    tables: Mutex<BTreeMap<TopicId, Vec<CopyEnd>>>,
     counted: Mutex<ArchiveSample>,
     started_ms: i64,
     logged_ms: AtomicI64,
-    pub tables: TableHold,
 }
 
 impl Hold {
@@ -57,10 +57,10 @@ impl Hold {
     ) -> Hold {
         Hold {
             archived: ArcSwap::default(),
+            tables: Mutex::default(),
             counted: Mutex::default(),
             started_ms: clock.wall_ms(),
             logged_ms: AtomicI64::new(i64::MIN),
-            tables: TableHold::default(),
             live_config: Arc::clone(live_config),
             metadata: Arc::clone(metadata),
             clock: Arc::clone(clock),
@@ -71,6 +71,18 @@ impl Hold {
     pub fn release(&self, backups: impl Iterator<Item = (TopicId, i64, Vec<CopyEnd>)>) {
         let archived = backups.map(|(id, time_ms, ends)| (id, Archived { time_ms, ends }));
         self.archived.store(Arc::new(archived.collect()));
+    }
+
+    /// Sets, for each partition, the first offset that the topic's table lacks, and the leader
+    /// epoch of the last record that it has read.
+    pub fn release_table(&self, topic: TopicId, ends: Vec<(Offset, LeaderEpoch)>) {
+        let ends = ends.into_iter().map(|(end, epoch)| (end, Some(epoch)));
+        self.tables.lock().insert(topic, ends.collect());
+    }
+
+    /// Forgets the topics that have no table any more, or no replica here.
+    pub fn retain_tables(&self, is_kept: impl Fn(TopicId) -> bool) {
+        self.tables.lock().retain(|topic, _| is_kept(*topic));
     }
 
     /// Lets the archiver update its metrics.
@@ -87,6 +99,11 @@ impl Hold {
         let archived = self.archived.load();
         let ends = &archived.get(&topic)?.ends;
         ends.get(usize::try_from(index).ok()?).copied()
+    }
+
+    pub(crate) fn table_end(&self, (topic, index): (TopicId, i32)) -> Option<CopyEnd> {
+        let index = usize::try_from(index).ok()?;
+        self.tables.lock().get(&topic)?.get(index).copied()
     }
 
     /// Whether the topic has the archive's hold: any broker archives it.

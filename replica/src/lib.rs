@@ -54,7 +54,6 @@ pub mod scrubber;
 pub mod shutdown;
 pub mod strays;
 pub mod sync;
-pub mod table_hold;
 pub mod task;
 mod tasks;
 #[cfg(any(test, feature = "testing"))]

@@ -67,10 +67,7 @@ impl Partition {
             copied_to.unwrap_or(Offset::ZERO)
         };
         let archive = || lacks_from(hold.backup_end(self.key()));
-        let table = || {
-            let progress = hold.tables.end(self.key());
-            lacks_from(progress.map(|(end, epoch)| (end, Some(epoch))))
-        };
+        let table = || lacks_from(hold.table_end(self.key()));
         Guards {
             archive: hold.is_archived(&self.topic).then(archive),
             table: config.table.kind.is_some().then(table),

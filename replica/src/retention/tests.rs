@@ -188,8 +188,8 @@ fn a_table_holds_records_until_it_is_known_to_have_those_of_this_log() {
     world.pass(30_000);
     assert_eq!(world.log_start(), 0);
     for (reported, start) in [(LeaderEpoch::NONE, 0), (epoch.successor(), 0), (epoch, 10)] {
-        let tables = &world.test.replicas.hold.tables;
-        tables.release(partition.topic_id, vec![(Offset(10), reported)]);
+        let hold = &world.test.replicas.hold;
+        hold.release_table(partition.topic_id, vec![(Offset(10), reported)]);
         world.pass(300_000);
         assert_eq!(world.log_start(), start, "{reported}");
     }

@@ -139,7 +139,7 @@ impl Host for BrokerHost {
         }
         topics.sort_unstable_by_key(|topic| topic.id);
         let has_table = |id| topics.binary_search_by_key(&id, |topic| topic.id).is_ok();
-        broker.replicas.hold.tables.retain(has_table);
+        broker.replicas.hold.retain_tables(has_table);
         topics
     }
 
@@ -183,7 +183,7 @@ impl Host for BrokerHost {
 
     fn release(&self, topic: TopicId, offsets: Vec<(Offset, LeaderEpoch)>) {
         if let Some(broker) = self.local.get() {
-            broker.replicas.hold.tables.release(topic, offsets);
+            broker.replicas.hold.release_table(topic, offsets);
         }
     }
 }
