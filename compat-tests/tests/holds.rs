@@ -190,6 +190,31 @@ fn a_disk_that_is_low_on_space_reports_what_a_link_deletes_and_spares_tiered_top
     Ok(())
 }
 
+#[test]
+fn a_disk_that_is_low_on_space_does_not_purge_a_deleted_tiered_topic() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let broker = Broker::start_ours(|it| {
+        with_tier(it, folder.path().display()).with("ottla.deleted.topics.retention.ms", 3_600_000)
+    })?;
+    let bootstrap = broker.bootstrap();
+    let run = |arguments: &str| ottla_ok(bootstrap, arguments);
+    // The deletion that comes first would be purged first.
+    for (topic, is_tiered) in [("tiered", true), ("plain", false)] {
+        run(&format!(
+            "topic create {topic} -p 1 -c remote.storage.enable={is_tiered}"
+        ))?;
+        client::change(bootstrap, topic, 0, "a=0 b=1")?;
+        run(&format!("topic delete {topic} --yes"))?;
+    }
+    run("cluster config --set ottla.disk.warning.free.bytes=1000000000000000000")?;
+    eventually(|| {
+        ensure!(!run("topic deleted -o json")?.contains("\"plain\""));
+        Ok(())
+    })?;
+    run("topic undelete tiered")?;
+    wait_for_offsets(bootstrap, "tiered", (0, 2))
+}
+
 /// Gives the keys of the store to a broker, and keeps the topic `plain` out of the archive.
 fn with_store(settings: Settings, copy: &str, folder: &Path) -> Settings {
     settings

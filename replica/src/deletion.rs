@@ -140,7 +140,7 @@ impl Guards {
             // A tiered log gets space by releasing segments, which loses nothing.
             Guard::Archive | Guard::Table => self.tier.is_some(),
             // Without its topic, the registry would issue schema ids again.
-            Guard::Undelete => self.is_registry,
+            Guard::Undelete => self.is_registry || self.tier.is_some(),
             _ => false,
         };
         self.is_low && !is_exempt

@@ -1,6 +1,6 @@
 //! Purges hidden topics, which were deleted and could still be undeleted: when their time is over,
-//! and earlier if a disk of this broker runs short. The controller records each purge, so a topic
-//! is either whole or gone on every broker.
+//! and earlier if a disk of this broker runs short and the topic is not tiered. The controller
+//! records each purge, so a topic is either whole or gone on every broker.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -57,12 +57,11 @@ impl Purger {
     }
 
     /// Returns `None` if the topic must stay.
-    fn permit(&self, deletion: &Deletion, is_low: bool) -> Option<Permit> {
+    fn permit(&self, deletion: &Deletion, guards: Guards) -> Option<Permit> {
         let guards = Guards {
             undelete: (self.clock.wall_ms() < deletion.purge_ms).then_some(Offset::ZERO),
-            is_low,
             is_registry: &*deletion.name == SCHEMAS_TOPIC,
-            ..Guards::default()
+            ..guards
         };
         Some(decide(Reason::Purge, ALL_OFFSETS, guards)).filter(|permit| !permit.is_empty())
     }
@@ -75,23 +74,24 @@ impl Purger {
         self.controller.submit(command, Box::new(drop));
     }
 
-    fn fills_a_short_disk(&self, topic: &TopicImage) -> bool {
-        self.partitions.topic_by_id(topic.id).is_some_and(|hosted| {
-            let mut replicas = hosted.partitions.iter().flatten();
-            replicas.any(|one| {
-                one.log_dir().space.state().is_low() && (one.is_offline() || one.size_bytes() > 0)
-            })
-        })
+    /// Returns the guards of a replica of the topic that takes up space on a short disk.
+    fn guards_on_a_short_disk(&self, topic: &TopicImage) -> Option<Guards> {
+        let hosted = self.partitions.topic_by_id(topic.id)?;
+        let replica = hosted.partitions.iter().flatten().find(|one| {
+            one.log_dir().space.state().is_low() && (one.is_offline() || one.size_bytes() > 0)
+        })?;
+        replica.guards().ok()
     }
 
     /// Purges the topic that was deleted first, of those that take up space on a short disk.
     fn purge_for_space(&self, image: &MetadataImage) {
-        let hidden = image.topics.hidden();
-        let hidden = hidden.filter(|(topic, _)| self.fills_a_short_disk(topic));
-        let permitted = hidden.filter_map(|(topic, it)| Some((topic, it, self.permit(it, true)?)));
+        let permitted = image.topics.hidden().filter_map(|(topic, deletion)| {
+            let guards = self.guards_on_a_short_disk(topic)?;
+            Some((topic, deletion, self.permit(deletion, guards)?))
+        });
         if let Some((topic, deletion, permit)) = permitted.min_by_key(|(_, it, _)| it.deleted_ms) {
             tracing::warn!(
-                topic = &*deletion.name, topic_id = %topic.id,
+                topic = &*deletion.name, topic_id = %topic.id, overridden = ?permit.overridden(),
                 "a disk is low on space: purging a deleted topic, which then cannot be undeleted"
             );
             self.purge(topic.id, &permit);
@@ -115,8 +115,9 @@ impl Task for Purger {
         }
         self.hidden = image.topics.hidden().map(|(topic, _)| topic.id).collect();
         if owns_cluster_tasks(&image, self.node_id) {
-            let hidden = image.topics.hidden();
-            let due = hidden.filter_map(|(topic, it)| Some((topic.id, self.permit(it, false)?)));
+            let due = image.topics.hidden().filter_map(|(topic, deletion)| {
+                Some((topic.id, self.permit(deletion, Guards::default())?))
+            });
             due.take(DUE_MAX)
                 .for_each(|(id, permit)| self.purge(id, &permit));
         }

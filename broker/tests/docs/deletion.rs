@@ -20,7 +20,7 @@ Each removal ignores the guards that its row does not name.
 ";
 
 const BEFORE_GUARDS: &str = "
-- A low disk overrides no hold of a tiered topic, and never purges `_schemas`.
+- A low disk overrides no hold of a tiered topic, and never purges a tiered topic or `_schemas`.
 - A broker logs an error when a low disk overrides a hold. For the archive it also counts that in
   `ottla_archive_overruns_total`.
 - On a low disk, retention runs and tiered segments are copied at once, and removed files do not

@@ -138,10 +138,10 @@ fn of_two_guards_the_lower_one_stops_a_removal_and_both_are_named() {
 }
 
 #[test]
-fn a_low_disk_overrides_no_hold_of_a_tiered_log() {
+fn a_low_disk_overrides_no_hold_of_a_tiered_log_and_does_not_purge_it() {
     for (reason, guard, _) in cases() {
         let permit = decide(reason, WANTED, with(disk(true), Guard::Tier, 20));
-        let yields = !matches!(guard, Guard::Archive | Guard::Table);
+        let yields = !matches!(guard, Guard::Archive | Guard::Table | Guard::Undelete);
         let expected = expected_rule(reason, guard, yields);
         assert_eq!(permit.rule(guard), expected, "{reason:?}, {guard:?}");
     }
@@ -154,9 +154,7 @@ fn a_low_disk_never_drops_records_that_the_tier_lacks() {
             let guards = with(with(disk(is_low), guard, 15), Guard::Tier, 15);
             decide(reason, WANTED, guards).end()
         });
-        // The user has deleted the topic that a purge drops, with its tier.
-        let is_deleted = reason == Reason::Purge;
-        assert!(low == ample || is_deleted, "{reason:?}, {guard:?}");
+        assert_eq!(low, ample, "{reason:?}, {guard:?}");
     }
 }
 

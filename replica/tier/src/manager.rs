@@ -221,12 +221,17 @@ impl Tier {
         partition: &Arc<Partition>,
         upkeep: &mut Upkeep,
     ) -> Result<bool, TierError> {
-        // A deleted topic stays as it is until it is purged or undeleted.
-        let view = partition.tier_view();
-        let Some(view) = view.filter(|it| it.is_behind || hidden_id(&partition.topic).is_none())
-        else {
+        let Some(view) = partition.tier_view() else {
             return Ok(false);
         };
+        // A deleted topic's tier stays as it is until the topic is purged or undeleted. A low disk
+        // does not purge it, and gets space from the segments that the tier has.
+        if hidden_id(&partition.topic).is_some() && !view.is_behind {
+            return match partition.log_dir().space.state().is_low() {
+                true => self.follow(partition, view, upkeep).await,
+                false => Ok(false),
+            };
+        }
         let of = partition.key();
         // The steps are independent: a store that refuses writes must still free space.
         let led = match view.is_leader {
