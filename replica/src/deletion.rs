@@ -35,6 +35,9 @@ pub enum Reason {
     TierRetention,
     /// A replica gives up local segments, whose records are then read from the tier.
     TierRelease,
+    /// Tiering was turned off with `remote.log.delete.on.disable`, so a replica's log starts at its
+    /// first local record.
+    TierDeletion,
     /// A replica applies a removal that a leader has already made, with a permit of its own.
     Replication,
     DeleteRecords,
@@ -45,7 +48,7 @@ pub enum Reason {
 }
 
 impl Reason {
-    pub const ALL: [Reason; 13] = [
+    pub const ALL: [Reason; 14] = [
         Reason::Retention,
         Reason::FollowerRetention,
         Reason::Compaction,
@@ -55,6 +58,7 @@ impl Reason {
         Reason::Restore,
         Reason::TierRetention,
         Reason::TierRelease,
+        Reason::TierDeletion,
         Reason::Replication,
         Reason::DeleteRecords,
         Reason::Purge,

@@ -57,6 +57,9 @@ others. It then holds the topics that its own patterns select, if it has `ottla.
 the
 cluster has `ottla.archive.id`.
 
+The backups of release 0.2.0 have no leader epochs and release nothing. During an upgrade from it,
+the upgraded brokers therefore wait until the broker with the lowest id is upgraded too.
+
 If no running broker can release a hold, `ottla cluster health` reports `holds_unserved` and names
 the command that ends it.
 ";
@@ -72,6 +75,7 @@ fn removal(reason: Reason) -> &'static str {
         Reason::Restore => "A restore skips the offsets before its first record",
         Reason::TierRetention => "Retention of a tiered topic",
         Reason::TierRelease => "A broker releases local segments to the tier",
+        Reason::TierDeletion => "Tiering is turned off with `remote.log.delete.on.disable`",
         Reason::Replication => "A replica follows its leader's deletion, or is moved away",
         Reason::DeleteRecords => "DeleteRecords, as sent by `ottla topic trim`",
         Reason::Purge => "The brokers purge a deleted topic",

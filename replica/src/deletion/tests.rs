@@ -18,9 +18,11 @@ fn expected_rules(reason: Reason) -> [&'static str; 2] {
         Reason::TierRelease => ["KKK.WWK..", "KKK.W.K.."],
         Reason::Replication => ["..K......", "..K......"],
         Reason::Purge => ["........W", "........."],
-        Reason::LinkGap | Reason::Restore | Reason::DeleteRecords | Reason::DeleteTopic => {
-            [".........", "........."]
-        }
+        Reason::LinkGap
+        | Reason::Restore
+        | Reason::TierDeletion
+        | Reason::DeleteRecords
+        | Reason::DeleteTopic => [".........", "........."],
     }
 }
 

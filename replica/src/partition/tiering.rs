@@ -192,15 +192,15 @@ impl Partition {
             true => state.start,
             false => state.start.min(inner.state.high_watermark()),
         };
+        let mut reason = Reason::Replication;
         if local_start > state.covered_to() && local_start <= state.index.dropped_to {
             start = start.max(local_start);
+            reason = Reason::TierDeletion;
         }
         let rises = start > log.log_start_offset();
         inner.is_behind_tier = is_behind;
         if rises
-            && self
-                .advance_log_start(inner, Reason::Replication, start)
-                .is_ok()
+            && self.advance_log_start(inner, reason, start).is_ok()
             && let Ok(log) = inner.log_mut()
         {
             log.forget_expired(start);
