@@ -11,13 +11,13 @@ use ottla_protocol::topic_name::hidden_id;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_replica::partition::{Partition, TierView};
 use ottla_replica::task::{Executor, Notifier, Task};
-use ottla_service::pick_owner;
+use ottla_service::{CopyKind, Reporter, pick_owner};
 
 use crate::deleted_topics::Sightings;
 use crate::garbage::Trash;
 use crate::jobs::{Jobs, TICK};
 use crate::leader::{Leader, Sweep};
-use crate::status::Activity;
+use crate::status::{Activity, failure};
 use crate::{PartitionId, Tier, TierError};
 
 /// The interval of rounds while a disk is low on space or a leader waits for its tier, and of the
@@ -50,7 +50,7 @@ struct Upkeep {
 enum Ended {
     /// The job of a partition has ended. The flag tells whether it has more to do at once.
     Partition(Arc<Partition>, Box<Upkeep>, bool),
-    DeletedTopics(Sightings),
+    DeletedTopics(Sightings, Result<(), TierError>),
 }
 
 pub struct ManagerTask {
@@ -62,6 +62,8 @@ pub struct ManagerTask {
     queued: VecDeque<(Arc<Partition>, Box<Upkeep>)>,
     /// `None` while the job for deleted topics is running.
     sightings: Option<Sightings>,
+    /// A reported failure of that job's store makes another broker its owner.
+    cleaning: Reporter,
     next_look: Option<Instant>,
     next_round: Option<Instant>,
     next_cleaning: Option<Instant>,
@@ -74,6 +76,7 @@ fn is_due(at: Option<Instant>, now: Instant) -> bool {
 impl ManagerTask {
     pub fn new(tier: &Arc<Tier>) -> ManagerTask {
         let notifier = Arc::default();
+        let board = &tier.status.board;
         ManagerTask {
             tier: Arc::clone(tier),
             jobs: Jobs::new(&notifier),
@@ -81,6 +84,7 @@ impl ManagerTask {
             replicas: BTreeMap::new(),
             queued: VecDeque::new(),
             sightings: Some(Sightings::new()),
+            cleaning: board.reporter(CopyKind::Tier, "deleting the tiers of purged topics", ""),
             next_look: None,
             next_round: None,
             next_cleaning: None,
@@ -122,17 +126,19 @@ impl ManagerTask {
     fn clean_deleted_topics(&mut self, now: Instant) {
         let able = self.tier.metadata.image().able_brokers(Service::Tier);
         let is_owner = pick_owner([], &able) == Some(self.tier.node_id);
-        let is_wanted = is_owner && is_due(self.next_cleaning, now);
+        // A store that has not been initialized has no tiers.
+        if !is_owner || self.tier.config().archive.id.is_none() {
+            return self.cleaning.clear();
+        }
+        let is_wanted = is_due(self.next_cleaning, now);
         let Some(mut seen) = self.sightings.take_if(|_| is_wanted) else {
             return;
         };
         let tier = Arc::clone(&self.tier);
         self.next_cleaning = Some(now + tier.config().tier.task_interval * DELETED_TOPICS_ROUNDS);
         self.jobs.push(Box::pin(async move {
-            if let Err(error) = tier.clean_deleted_topics(&mut seen).await {
-                tracing::debug!(%error, "could not delete the objects of deleted topics yet");
-            }
-            Ended::DeletedTopics(seen)
+            let result = tier.clean_deleted_topics(&mut seen).await;
+            Ended::DeletedTopics(seen, result)
         }));
     }
 
@@ -179,7 +185,16 @@ impl Task for ManagerTask {
                 Ended::Partition(partition, upkeep, false) => {
                     self.replicas.insert(partition.key(), Some(upkeep));
                 }
-                Ended::DeletedTopics(seen) => self.sightings = Some(seen),
+                Ended::DeletedTopics(seen, Ok(())) => {
+                    self.sightings = Some(seen);
+                    self.cleaning.succeeded();
+                }
+                Ended::DeletedTopics(seen, Err(error)) => {
+                    self.sightings = Some(seen);
+                    self.cleaning.failed(failure(&error), now);
+                    // The next round tries again, so that the problem ends soon after its cause.
+                    self.next_cleaning = None;
+                }
             }
         }
         if has_ended && !self.queued.is_empty() {

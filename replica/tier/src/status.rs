@@ -76,7 +76,7 @@ struct LastError {
 
 pub struct Status {
     pub counters: Counters,
-    board: Board,
+    pub(crate) board: Board,
     partitions: Arc<PartitionMap>,
     failures: Mutex<BTreeMap<(PartitionId, Activity), LastError>>,
     /// The key has the checksum in the object's name.
@@ -87,7 +87,7 @@ pub struct Status {
     reads: Mutex<BTreeMap<PartitionId, Reads>>,
 }
 
-fn failure(error: &TierError) -> Failure {
+pub(crate) fn failure(error: &TierError) -> Failure {
     let (kind, problem) = match error {
         TierError::Store(_) => (FailureKind::Store, health::TIER_STORE_FAILING),
         TierError::Damaged(_) => (FailureKind::Permanent, health::TIER_OBJECTS_DAMAGED),

@@ -6,21 +6,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_broker::observe::problems::problems;
+use ottla_controller::Service;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::health::{self, Kind};
 use ottla_protocol::messages as api;
 use ottla_protocol::record::{RecordLimits, Records};
+use ottla_protocol::types::BrokerId;
 use ottla_replica::clock::Clock as _;
 use ottla_replica::partition::TierView;
 use ottla_storage::archive::{Name, batches, folder};
 use ottla_storage::disk::memory::Crash;
-use ottla_store::fake::Fault;
+use ottla_store::fake::{Fault, Faults};
 use ottla_tier::Tier;
 
 use super::log::{Outcome, Rules};
 use super::objects::{records_objects, segments};
 use super::query::{Answer, EARLIEST, FETCH_VERSION, Fetch, Query};
-use super::store::TIMEOUT_MS;
+use super::store::{TIMEOUT_MS, no_faults};
 use super::writer::{Transactions, Writer};
 use super::{MEMORY_BYTES, Run, WAIT_MAX, replica};
 use crate::cluster::requests::{Progress, Sent};
@@ -165,6 +167,28 @@ fn segments_stay_while_the_store_is_down_and_go_without_a_restart() {
     assert_eq!(run.logs[0].epoch, epoch);
     assert!(run.tier().status.problems().is_empty());
     assert!(!run.reports(health::TIER_STORE_FAILING));
+}
+
+#[test]
+fn a_broker_without_its_mount_leaves_the_purged_topics_to_another() {
+    let mut run = cluster();
+    let wait_until_able = |run: &mut Run, ids: &[i32]| {
+        let able = Vec::from_iter(ids.iter().copied().map(BrokerId));
+        let is_so = |run: &Run| {
+            let image = run.world.newest_image();
+            image.is_some_and(|image| image.able_brokers(Service::Tier) == able)
+        };
+        run.run_until("the able brokers", is_so).unwrap();
+    };
+    wait_until_able(&mut run, &[1, 2, 3]);
+    let unmounted = Faults {
+        is_unmounted: true,
+        ..no_faults()
+    };
+    run.store.lock().faults_of.insert("1".to_owned(), unmounted);
+    wait_until_able(&mut run, &[2, 3]);
+    run.store.lock().faults_of.clear();
+    wait_until_able(&mut run, &[1, 2, 3]);
 }
 
 /// Aiven's issue 479: the timeout of a fetch was shorter than the download, so consumers failed.
