@@ -54,6 +54,7 @@ pub(super) struct Files {
     pub(super) times_unsynced: bool,
     pub(super) deletion: WindowBound,
     pub(super) earlier: Vec<WindowBound>,
+    pub(super) last_removed: Option<(Offset, LeaderEpoch)>,
     pub(super) deletion_unsynced: bool,
     pub(super) compaction: WindowBound,
     pub(super) purged_below: Offset,
@@ -84,8 +85,8 @@ pub(super) struct Memory {
     pub(super) purged_below: Offset,
     /// The offset below which the file has been checked for unneeded times.
     pub(super) shrunk_to: Offset,
-    /// The last log start offset, and the leader epoch of the record before it. No file has this.
-    last_removed: Option<(Offset, LeaderEpoch)>,
+    /// The last log start offset, and the leader epoch of the record before it.
+    pub(super) last_removed: Option<(Offset, LeaderEpoch)>,
     pub(super) is_gone: bool,
 }
 
@@ -308,7 +309,7 @@ impl Timeline {
     }
 
     /// Returns the leader epoch of the record before the log start offset `start`, if this replica
-    /// has removed that record since it was opened. The history of epochs no longer has it.
+    /// has removed that record itself. The history of epochs no longer has it.
     pub fn epoch_before(&self, start: Offset) -> Option<LeaderEpoch> {
         let (offset, epoch) = self.memory.lock().last_removed?;
         (offset == start).then_some(epoch)
