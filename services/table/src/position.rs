@@ -6,7 +6,7 @@ use std::ops::Range;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_protocol::continuity::{self, Continuity, Epochs};
 use ottla_protocol::types::{LeaderEpoch, Offset};
-use ottla_state::query::{Bounds, CutPosition};
+use ottla_state::query::CutPosition;
 use ottla_state::topic::ResolvedCut;
 use ottla_state::{Brokers, Cut, Offsets};
 use serde::{Deserialize, Serialize};
@@ -64,9 +64,12 @@ impl PartitionPosition {
         let mut log = bounds.evidence(Offset(self.end));
         // For a record that its log lacks, a leader answers with its own epoch.
         let is_in_log = bounds.log_start < self.end && self.end <= bounds.log_end;
-        match is_in_log {
-            true => log.epochs = Epochs::OfLastRecord(LeaderEpoch(answer.epoch)),
-            false => log.leader_epoch = Some(LeaderEpoch(answer.epoch)),
+        if is_in_log {
+            log.epochs = Epochs::OfLastRecord(LeaderEpoch(answer.epoch));
+            // Every committed record is in the log of the leader that wrote the last one.
+            log.leader_epoch = bounds.last_epoch;
+        } else {
+            log.leader_epoch = Some(LeaderEpoch(answer.epoch));
         }
         let copy = continuity::Position {
             start: Offset(self.whole_from()),
@@ -78,31 +81,30 @@ impl PartitionPosition {
     }
 
     /// Whether the log is known to have other records below `end` than were read.
-    fn is_truncated(&self, answer: &CutPosition, cut: &ResolvedCut) -> Outcome<bool> {
+    fn is_truncated(&self, answer: &CutPosition, topic: &str) -> Outcome<bool> {
         match self.continuity(answer) {
             Continuity::Diverged { .. } => Ok(true),
-            Continuity::LeaderBehind => Err(leader_is_behind(cut)),
+            Continuity::LeaderBehind => Err(leader_is_behind(topic)),
             Continuity::Continues | Continuity::Gap(_) | Continuity::Unknown => Ok(false),
         }
     }
 
     /// Returns the offset from which the records that were read may not be those of the log.
-    fn in_doubt_from(&self, answer: &CutPosition, cut: &ResolvedCut) -> Outcome<Option<i64>> {
+    fn in_doubt_from(&self, answer: &CutPosition, topic: &str) -> Outcome<Option<i64>> {
         match self.continuity(answer) {
             Continuity::Continues => Ok(None),
-            Continuity::LeaderBehind => Err(leader_is_behind(cut)),
+            Continuity::LeaderBehind => Err(leader_is_behind(topic)),
             Continuity::Gap(offsets) => Ok(Some(offsets.start.0)),
-            // Exactly the records that were read have expired, and the leader has restarted since.
-            // That is ordinary for an idle partition, and the log has nothing to read again.
-            Continuity::Unknown if whole_from(&answer.bounds) == self.end => Ok(None),
+            // A leader of an earlier release never has the epoch of an expired record, so every
+            // idle partition would be in doubt during an upgrade. Its own tables go on as well.
+            Continuity::Unknown
+                if answer.bounds.last_epoch.is_none() && answer.bounds.log_start == self.end =>
+            {
+                Ok(None)
+            }
             Continuity::Diverged { .. } | Continuity::Unknown => Ok(Some(self.whole_from())),
         }
     }
-}
-
-/// Returns the offset from which a log has every record.
-fn whole_from(bounds: &Bounds) -> i64 {
-    bounds.log_start.max(bounds.compacted_to)
 }
 
 impl Position {
@@ -149,7 +151,7 @@ impl Position {
                 epoch: self.0[at].epoch,
                 ..PartitionPosition::default()
             };
-            if from < floor.end && floor.is_truncated(&answers[at], cut)? {
+            if from < floor.end && floor.is_truncated(&answers[at], &cut.topic)? {
                 return Ok(Some(partition));
             }
         }
@@ -164,7 +166,7 @@ impl Position {
     ) -> Outcome<bool> {
         let ends = Vec::from_iter(self.0.iter().map(|one| one.end));
         for (one, answer) in self.0.iter().zip(cut.positions(brokers, &ends)?) {
-            if one.is_truncated(&answer, cut)? {
+            if one.is_truncated(&answer, &cut.topic)? {
                 return Ok(true);
             }
         }
@@ -174,7 +176,7 @@ impl Position {
     pub(crate) fn step(&self, brokers: &mut dyn Brokers, cut: &ResolvedCut) -> Outcome<Step> {
         let bases = cut.bases();
         if bases.len() < self.0.len() {
-            return Err(leader_is_behind(cut));
+            return Err(leader_is_behind(&cut.topic));
         }
         let mut read = self.0.clone();
         read.resize_with(bases.len(), PartitionPosition::default);
@@ -183,9 +185,9 @@ impl Position {
         let mut truncated = BTreeMap::new();
         let answers = cut.positions(brokers, &ends)?;
         for ((partition, old), answer) in (0..).zip(&mut from.0).zip(answers) {
-            let readable_from = whole_from(&answer.bounds);
-            if old.is_truncated(&answer, cut)?
-                || readable_from < old.end && old.in_doubt_from(&answer, cut)?.is_some()
+            let readable_from = answer.bounds.log_start.max(answer.bounds.compacted_to);
+            if old.is_truncated(&answer, &cut.topic)?
+                || readable_from < old.end && old.in_doubt_from(&answer, &cut.topic)?.is_some()
             {
                 old.rewind_to(readable_from);
                 truncated.insert(partition, old.end);
@@ -205,12 +207,12 @@ impl Position {
             let basis = &bases[at];
             let newly_undecided = (&committed.undecided - &old.undecided).first();
             if newly_undecided.unwrap_or(basis.end) < old.end {
-                return Err(leader_is_behind(cut));
+                return Err(leader_is_behind(&cut.topic));
             }
             let removed_to = basis.start.max(cut_positions[at].bounds.compacted_to);
             let in_doubt_from = match step.truncated.contains_key(&(at as i32)) {
                 true => Some(read[at].whole_from()),
-                false => old.in_doubt_from(&cut_positions[at], cut)?,
+                false => old.in_doubt_from(&cut_positions[at], &cut.topic)?,
             };
             // The log may have had other records there, which cannot be read any more.
             let in_doubt = in_doubt_from.map(|from| from..old.resume().min(removed_to));
@@ -237,8 +239,72 @@ impl Position {
     }
 }
 
-fn leader_is_behind(cut: &ResolvedCut) -> Error {
-    let what = format!("the latest cut of \"{}\" is behind its table", cut.topic);
+fn leader_is_behind(topic: &str) -> Error {
+    let what = format!("the latest cut of \"{topic}\" is behind its table");
     Error::new(Reason::StateUnavailable, ErrorKind::Unavailable, what)
         .why("a leader has not caught up, or has been replaced")
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_state::query::Bounds;
+
+    use super::*;
+
+    /// Returns the answer of a leader in epoch 4, whose log has only a record of epoch 4.
+    fn trimmed_at_end(change: impl FnOnce(&mut Bounds)) -> CutPosition {
+        let mut bounds = Bounds {
+            log_start: 20,
+            high_watermark: 21,
+            log_end: 21,
+            last_epoch: Some(LeaderEpoch(4)),
+            ..Bounds::default()
+        };
+        change(&mut bounds);
+        CutPosition {
+            bounds,
+            offset: 20,
+            epoch: 4,
+            by_timestamps: false,
+            around_ms: (None, None),
+            start: None,
+            torn: Offsets::default(),
+            plain_end: None,
+            ends_in_transaction: false,
+        }
+    }
+
+    /// Returns the offset from which the offsets 5 to 19 are in doubt, whose last has epoch 3.
+    fn in_doubt_from(answer: &CutPosition) -> Option<i64> {
+        let read = PartitionPosition {
+            start: 5,
+            end: 20,
+            epoch: 3,
+            ..PartitionPosition::default()
+        };
+        read.in_doubt_from(answer, "t").unwrap()
+    }
+
+    #[test]
+    fn a_log_that_starts_at_the_end_of_its_table_continues_it_only_with_the_same_epoch() {
+        for (epoch, expected) in [(Some(3), None), (Some(4), Some(5)), (None, Some(5))] {
+            let answer = trimmed_at_end(|it| it.epoch_before_start = epoch.map(LeaderEpoch));
+            assert_eq!(in_doubt_from(&answer), expected, "{epoch:?}");
+        }
+        let of_earlier_release = trimmed_at_end(|it| it.last_epoch = None);
+        assert_eq!(in_doubt_from(&of_earlier_release), None);
+    }
+
+    #[test]
+    fn a_compaction_that_passes_the_table_hides_a_truncation_only_after_an_election() {
+        for (last_epoch, expected) in [(3, None), (4, Some(5))] {
+            let mut answer = trimmed_at_end(|it| {
+                it.log_start = 5;
+                it.compacted_to = 21;
+                it.last_epoch = Some(LeaderEpoch(last_epoch));
+            });
+            answer.epoch = 3;
+            assert_eq!(in_doubt_from(&answer), expected);
+        }
+    }
 }

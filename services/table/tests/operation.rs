@@ -651,10 +651,11 @@ fn a_truncation_that_compaction_hides_is_within_the_offsets_that_a_log_table_nam
 #[test]
 fn a_truncation_that_a_trim_hides_is_within_the_offsets_that_a_log_table_names() -> Result<()> {
     // The log then starts before, at and after the table's end.
-    for (start, rows, offsets) in [
-        (1, "1 3 4 5", "0 to 0"),
-        (2, "1 2 4 5", "0 to 1"),
-        (3, "1 2 5", "0 to 2"),
+    for (start, restarts, rows, offsets) in [
+        (1, false, "1 3 4 5", "0 to 0"),
+        (2, false, "1 2 4 5", "0 to 1"),
+        (2, true, "1 2 4 5", "0 to 1"),
+        (3, false, "1 2 5", "0 to 2"),
     ] {
         let node = Node::start(&[LOG])?;
         node.change(0, "a=1")?;
@@ -664,6 +665,7 @@ fn a_truncation_that_a_trim_hides_is_within_the_offsets_that_a_log_table_names()
         let node = node.lose_last_batch()?;
         node.change(0, "a=3 a=4 b=5")?;
         node.run(&format!("topic trim t:0 --before {start} --yes"))?;
+        let node = if restarts { node.restart()? } else { node };
         node.configure(LOG.0, LOG.1)?;
         node.has_missed(rows, offsets)?;
     }
