@@ -33,6 +33,10 @@ pub(super) fn at(replica: &dyn Replica, point: CutPoint) -> Result<CutPosition, 
     };
     if let CutPoint::Stamp(time_ms) = point {
         cut_by_stamps(replica, &mut basis, time_ms, by_timestamps)?;
+    }
+    // If the record before an offset has expired meanwhile, the epoch is the leader's own. The
+    // bounds must show that, or a table would take it for the epoch of another record.
+    if matches!(point, CutPoint::Stamp(_) | CutPoint::Offset(_)) {
         bounds = replica.bounds()?;
     }
     let first = bounds.kept().readable_from;
