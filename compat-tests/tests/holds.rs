@@ -100,6 +100,10 @@ fn delays_the_deletions_of_a_links_source(copy: &str, table: &str) -> Result<()>
     // The hold does not cover the offsets that the copy never had.
     wait_for_offsets(to, "t", (1, 2))?;
     wait_until_copied(&destination, copy)?;
+    if copy == "table" {
+        // Nor has the table missed them.
+        ottla_ok(to, "table verify t")?;
+    }
 
     std::fs::rename(&store, &unmounted)?;
     client::change(from, "t", 0, "c=2 d=3")?;

@@ -296,6 +296,13 @@ pub struct Bounds {
     /// is gone. Earlier releases send none.
     #[serde(default)]
     pub last_epoch: Option<LeaderEpoch>,
+    /// The part of `compacted_to` that this replica has compacted itself. A mirror copies the rest
+    /// from its source.
+    #[serde(default)]
+    pub cleaned_to: i64,
+    /// For a mirror: the source's log start offset when its link began to copy it.
+    #[serde(default)]
+    pub first_due: Option<i64>,
 }
 
 /// How far back a log reaches, including the expired records that clients can no longer read.

@@ -167,6 +167,9 @@ impl Replica for Hosted<'_> {
             has_archive: self.states.archive.is_some(),
             epoch_before_start: epoch_before_start.map_err(refusal)?,
             last_epoch: Some(last_epoch.map_err(refusal)?),
+            cleaned_to: history.cleaned_to.0,
+            first_due: links
+                .and_then(|links| links.first_due(&self.partition.topic, self.partition.index)),
         })
     }
 

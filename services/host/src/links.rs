@@ -13,7 +13,8 @@ use ottla_config::memory::Budget;
 use ottla_controller::MetadataImage;
 use ottla_controller::image::TopicImage;
 use ottla_controller::record::ConfigResource;
-use ottla_link::definition::{Keys, Link, link_of};
+use ottla_link::definition::{BEGAN_PREFIX, Keys, Link, link_of};
+use ottla_link::gaps;
 use ottla_link::layout::LocalTopic;
 use ottla_link::report::Progress;
 use ottla_link::run::{Links, Node};
@@ -27,16 +28,17 @@ pub type SourceOptions = fn(&Link, Duration) -> Result<ClientOptions, Error>;
 
 /// The links of this node. They are idle until the broker is ready.
 pub(crate) struct LinkService {
+    local: Arc<LocalBroker>,
     links: Links,
 }
 
 impl LinkService {
     pub(crate) fn new(local: Arc<LocalBroker>, source_options: SourceOptions) -> Arc<LinkService> {
         let links = Links::new(Arc::new(Host {
-            local,
+            local: Arc::clone(&local),
             source_options,
         }));
-        Arc::new(LinkService { links })
+        Arc::new(LinkService { local, links })
     }
 
     pub(crate) fn start(&self) {
@@ -172,6 +174,14 @@ impl Runner for LinkService {
 
     fn counted_ms(&self, topic: &str, partition: i32) -> Option<i64> {
         self.links.counted_ms(&(topic.to_owned(), partition))
+    }
+
+    fn first_due(&self, topic: &str, partition: i32) -> Option<i64> {
+        let image = self.local.get()?.metadata.image();
+        let mark = settings(&image, image.topics.by_name(topic)?).get(MIRROR_OF)?;
+        let keys = links::keys(&image, link_of(mark)?)?;
+        let began = keys.get(format!("{BEGAN_PREFIX}{topic}").as_str())?;
+        gaps::first_due(began, partition)
     }
 
     fn samples(&self) -> Vec<LinkSample> {

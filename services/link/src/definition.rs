@@ -18,7 +18,7 @@ pub(crate) const ROUND: &str = "round";
 pub(crate) const STOPPED_PREFIX: &str = "stopped.";
 pub(crate) const MISSED_PREFIX: &str = "missed.";
 pub(crate) const FOLLOWED_PREFIX: &str = "followed.";
-pub(crate) const BEGAN_PREFIX: &str = "began.";
+pub const BEGAN_PREFIX: &str = "began.";
 pub(crate) const FIRST_FETCH_PREFIX: &str = "first.";
 pub(crate) const LACKS_PREFIX: &str = "lacks.";
 

@@ -142,17 +142,17 @@ impl Committer {
         &self,
         brokers: &mut dyn Brokers,
         cut: &ResolvedCut,
-        mut gaps: Vec<Gap>,
+        gaps: Vec<Gap>,
         is_new: bool,
     ) -> Outcome<Vec<Gap>> {
         if let Some(history) = self.history.as_ref().filter(|_| is_new) {
             return Logs::of(brokers, cut)?.losses_before_first_commit(history);
         }
-        if !gaps.is_empty() {
-            let logs = Logs::of(brokers, cut)?;
-            gaps.retain(|gap| logs.is_loss(gap));
+        if gaps.is_empty() {
+            return Ok(gaps);
         }
-        Ok(gaps)
+        let logs = Logs::of(brokers, cut)?;
+        Ok(gaps.into_iter().filter_map(|gap| logs.loss(gap)).collect())
     }
 
     /// Deletes the files that only expired snapshots used. Fails if the newest snapshot lacks one.

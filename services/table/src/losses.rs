@@ -1,6 +1,6 @@
 //! Decides which gaps in a topic's log are losses of its log table.
 //!
-//! A gap is a loss if the topic had the records while it had the table. A state table has no
+//! A gap is a loss if the records were removed while the topic had the table. A state table has no
 //! losses: it mirrors the records that the log has, and is rebuilt from them after a gap.
 
 use std::collections::BTreeSet;
@@ -9,6 +9,7 @@ use std::ops::Range;
 use ottla_client::cluster::Cluster;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_protocol::mirror::MIRROR_OF;
+use ottla_protocol::types::LeaderEpoch;
 use ottla_state::Brokers;
 use ottla_state::cluster::{self, HistoryError, PastCluster, When};
 use ottla_state::query::Bounds;
@@ -30,14 +31,19 @@ impl Logs {
         Ok(Logs(positions.iter().map(|it| it.bounds).collect()))
     }
 
-    /// Returns whether a gap after a table's position is a loss. A link also copies the gaps of its
-    /// source, and the copy has never had those records.
-    pub(crate) fn is_loss(&self, gap: &Gap) -> bool {
-        let (partition, offsets) = gap;
-        let log = &self.0[*partition as usize];
-        // A copy takes the time of a removal from its source, unless it keeps expired records.
-        let is_older = log.window_ms.is_some() && log.window_ms < log.created_ms;
-        !(log.is_mirror && (is_older || log.keeps_expired && offsets.start == 0))
+    /// Returns the part of a gap after a table's position that is a loss. A mirror also copies the
+    /// gaps of its source: the offsets before its first record, and those that were compacted.
+    pub(crate) fn loss(&self, gap: Gap) -> Option<Gap> {
+        let (partition, mut offsets) = gap;
+        let log = &self.0[partition as usize];
+        if log.is_mirror && offsets.start == 0 {
+            offsets.start = log.first_due.unwrap_or(log.log_start);
+        }
+        // The compacted offsets stay when a mirror is promoted.
+        if log.is_mirror || log.last_epoch >= Some(LeaderEpoch::FIRST_OF_MIRROR) {
+            offsets.end = offsets.end.min(log.log_start.max(log.cleaned_to));
+        }
+        (!offsets.is_empty()).then_some((partition, offsets))
     }
 
     /// Returns the losses of a table that needs the records from these offsets on.
@@ -46,7 +52,7 @@ impl Logs {
             let first = needed.get(partition as usize).copied().unwrap_or(0);
             (partition, first..log.log_start.max(log.compacted_to))
         });
-        Vec::from_iter(gaps.filter(|gap| !gap.1.is_empty() && self.is_loss(gap)))
+        Vec::from_iter(gaps.filter_map(|gap| self.loss(gap)))
     }
 
     /// Returns the losses before a table's first commit. No position shows where such a gap begins,
@@ -104,7 +110,6 @@ mod tests {
         Bounds {
             log_start,
             window_ms: Some(window_ms),
-            created_ms: Some(100),
             ..Bounds::default()
         }
     }
@@ -120,13 +125,27 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_has_not_lost_what_its_source_removed_before_the_copy_existed() {
-        let copy = |window_ms| Bounds {
+    fn a_mirror_has_lost_nothing_that_was_gone_when_its_link_began() {
+        let mirror = |first_due| Bounds {
             is_mirror: true,
-            ..removed(5, window_ms)
+            first_due,
+            ..removed(5, 200)
         };
-        let logs = Logs(vec![copy(99), copy(101), removed(5, 99)]);
-        assert_eq!(logs.losses_from(&[]), [(1, 0..5), (2, 0..5)]);
+        let logs = Logs([Some(5), Some(2), None].map(mirror).to_vec());
+        assert_eq!(logs.losses_from(&[]), [(1, 2..5)]);
+        assert_eq!(logs.losses_from(&[5, 5, 3]), [(2, 3..5)]);
+    }
+
+    #[test]
+    fn a_mirror_has_lost_only_what_it_has_compacted_itself() {
+        let promoted = |cleaned_to| Bounds {
+            compacted_to: 90,
+            cleaned_to,
+            last_epoch: Some(LeaderEpoch::FIRST_OF_MIRROR),
+            ..removed(0, 200)
+        };
+        let logs = Logs(vec![promoted(4), promoted(7)]);
+        assert_eq!(logs.losses_from(&[4, 4]), [(1, 4..7)]);
     }
 
     #[test]

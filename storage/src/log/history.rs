@@ -64,6 +64,8 @@ pub struct History {
     /// Compaction has removed nothing at or above this offset. It is raised before records are
     /// removed.
     pub compacted_to: Offset,
+    /// The end of this replica's own compaction. `compacted_to` also covers that of a source.
+    pub cleaned_to: Offset,
     /// The largest difference between a commit marker's append time and its timestamp. `None` if
     /// the only markers are from earlier releases, whose timestamps identify no transaction.
     pub marker_skew_ms: Option<i64>,
@@ -97,6 +99,7 @@ impl Log {
             window_offset: window.cut,
             window_ms: window.time_ms,
             compacted_to: memory.compaction.below,
+            cleaned_to: self.compacted_to.min(memory.compaction.below),
             marker_skew_ms: memory.marker_skew_ms,
         }
     }
