@@ -11,7 +11,7 @@ use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_protocol::mirror::MIRROR_OF;
 use ottla_protocol::types::LeaderEpoch;
 use ottla_state::Brokers;
-use ottla_state::cluster::{self, HistoryError, PastCluster, When};
+use ottla_state::cluster::{self, HistoryError, HistoryResult, PastCluster, When};
 use ottla_state::query::Bounds;
 use ottla_state::topic::ResolvedCut;
 
@@ -74,13 +74,20 @@ impl Logs {
     }
 }
 
-/// Returns the cluster's metadata at a time, or `None` if its history does not go back that far.
-pub(crate) fn cluster_at(connected: &mut Cluster, time_ms: i64) -> Outcome<Option<PastCluster>> {
+/// Returns the cluster's metadata at a time, or at the start of its history if that is later.
+pub(crate) fn cluster_at(connected: &mut Cluster, time_ms: i64) -> Outcome<PastCluster> {
+    let mut ask = |when: When| -> Outcome<HistoryResult> {
+        let response = connected.any(|_| cluster::query(when))?;
+        Ok(cluster::answered(&response)?)
+    };
     // The time comes from the clock of another broker.
-    let when = When::TimeMs(time_ms.min(ottla_platform::wall_ms()));
-    let why = match cluster::answered(&connected.any(|_| cluster::query(when))?)? {
-        Ok(past) => return Ok(Some(past)),
-        Err(HistoryError::Forgotten { .. }) => return Ok(None),
+    let mut answer = ask(When::TimeMs(time_ms.min(ottla_platform::wall_ms())))?;
+    if let Err(HistoryError::Forgotten { oldest_ms }) = answer {
+        answer = ask(oldest_ms.map_or(When::AgeMs(0), When::TimeMs))?;
+    }
+    let why = match answer {
+        Ok(past) => return Ok(past),
+        Err(HistoryError::Forgotten { .. }) => "its start has moved".to_owned(),
         Err(HistoryError::Future { .. }) => "the clock was set back".to_owned(),
         Err(HistoryError::Failed(why)) => why,
     };

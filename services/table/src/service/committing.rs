@@ -71,12 +71,13 @@ impl Committing {
         let shared = Arc::clone(&self.shared);
         let Topic { name, id, .. } = topic.clone();
         committer.with_history(Box::new(move |time_ms| {
-            if shared.had_log_table.lock().contains(&id) {
+            // A mirror or a restored topic inherits the times of removals that preceded it.
+            if id.created_ms() > Some(time_ms) || shared.had_log_table.lock().contains(&id) {
                 return Ok(false);
             }
             let past = cluster_at(&mut shared.host.connect()?, time_ms)?;
             let marker = shared.host.marker();
-            Ok(past.is_some_and(|past| had_log_table(&past, &name, marker.as_deref())))
+            Ok(had_log_table(&past, &name, marker.as_deref()))
         }))
     }
 
