@@ -14,7 +14,6 @@ use ottla_controller::Service as ServiceKind;
 use ottla_controller::image::TopicImage;
 use ottla_controller::record::ConfigResource;
 use ottla_controller::version::Level;
-use ottla_protocol::mirror::MIRROR_OF;
 use ottla_protocol::schema_id::SchemaId;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 use ottla_registry::Registry;
@@ -25,7 +24,7 @@ use ottla_rows::{Schemas, TopicSchemas};
 use ottla_schema::Schema;
 use ottla_service::{Board, pick_owner};
 use ottla_table::catalog::Catalog;
-use ottla_table::service::{Host, Replica, Role, Service, Topic};
+use ottla_table::service::{Host, Service, Topic};
 use ottla_table::{Definition, Tables};
 
 use crate::local_broker::LocalBroker;
@@ -112,18 +111,15 @@ impl Host for BrokerHost {
             if !overrides.contains_key(TABLE_KEY) {
                 continue;
             }
-            let is_here = topic.partitions.iter().any(|it| it.replicas.contains(&me));
-            let role = match committer_of(topic, level, &able) {
-                committer if committer == Some(me) => Role::Committer,
-                committer if is_here => Role::Reader { committer },
-                _ => continue,
-            };
+            let is_committer = committer_of(topic, level, &able) == Some(me);
+            if !is_committer && !topic.partitions.iter().any(|it| it.replicas.contains(&me)) {
+                continue;
+            }
             let config = topic_config(&broker.config, &image, &topic.name);
             let table = config.table;
             let Some(kind) = table.kind.filter(|_| !config.is_being_restored) else {
                 continue;
             };
-            let is_mirror = overrides.get(MIRROR_OF).is_some_and(|it| !it.is_empty());
             topics.push(Topic {
                 name: Arc::clone(&topic.name),
                 id: topic.id,
@@ -133,8 +129,7 @@ impl Host for BrokerHost {
                 },
                 interval: table.commit_interval,
                 retention: table.snapshot_retention,
-                role,
-                shows_progress: level >= Level::SERVICES && !is_mirror,
+                is_committer,
             });
         }
         topics.sort_unstable_by_key(|topic| topic.id);
@@ -143,27 +138,23 @@ impl Host for BrokerHost {
         topics
     }
 
-    fn replicas(&self, topic: TopicId) -> Vec<Replica> {
+    fn log_starts(&self, topic: TopicId) -> Vec<Option<i64>> {
         let Some(broker) = self.local.get() else {
             return Vec::new();
         };
         let image = broker.metadata.image();
-        let now = broker.clock.now();
+        let count = image
+            .topics
+            .by_id(topic)
+            .map_or(0, |it| it.partitions.len());
         let hosted = broker.replicas.partitions.topic_by_id(topic);
-        let placements = image.topics.by_id(topic).into_iter();
-        let placements = (0..).zip(placements.flat_map(|it| &it.partitions));
-        let in_sync = placements
-            .filter(|(_, it)| it.leader != BrokerId::NONE && it.isr.contains(&broker.node_id));
-        let replicas = in_sync.filter_map(|(partition, _)| {
+        let now = broker.clock.now();
+        let log_start = |partition: i32| {
             let log = hosted.as_ref()?.partition(partition);
             let marks = log.filter(|it| !it.log_dir().is_hung(now))?.marks().ok()?;
-            Some(Replica {
-                partition,
-                log_start_offset: marks.log_start_offset.0,
-                high_watermark: marks.high_watermark.0,
-            })
-        });
-        replicas.collect()
+            Some(marks.log_start_offset.0)
+        };
+        (0..count as i32).map(log_start).collect()
     }
 
     fn marker(&self) -> Option<String> {

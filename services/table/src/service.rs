@@ -4,8 +4,10 @@
 //! (`publishing.rs`). The other brokers with replicas read the commits from the store
 //! (`reading.rs`), so a log releases only records that its own broker has seen there. Each kind of
 //! job has a lane. The job in this file starts and stops the others, and reports losses and overdue
-//! commits. It never waits for a store.
+//! commits. It never waits for a store. Only a committer reports its delays, because the metadata
+//! gives the commits to a running broker that has the store.
 
+mod access;
 mod committing;
 mod publishing;
 mod reading;
@@ -17,12 +19,13 @@ mod waits;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use ottla_client::cluster::Cluster;
 use ottla_client::error::{Error, Outcome, Reason};
 use ottla_platform::now;
-use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
+use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use ottla_rows::Schemas;
 use ottla_service::{
     Board, Context, CopyKind, Failure, FailureKind, Job, JobHandle, Lane, Next, Reporter,
@@ -32,6 +35,7 @@ use parking_lot::Mutex;
 use crate::catalog::Catalog;
 use crate::properties::{Definition, Properties};
 use crate::store::{Head, Tables};
+use access::Access;
 use committing::Committing;
 use reading::Reading;
 use status::Status;
@@ -47,8 +51,8 @@ pub trait Host: Send + Sync + 'static {
     fn schemas(&self, topic: &str) -> Box<dyn Schemas>;
     /// Returns the topics whose tables this broker commits, or of which it has a replica.
     fn topics(&self) -> Vec<Topic>;
-    /// Returns this broker's replicas of a topic that are in sync with a leader.
-    fn replicas(&self, topic: TopicId) -> Vec<Replica>;
+    /// Returns the log start offsets of a topic, with `None` for a partition that is not here.
+    fn log_starts(&self, topic: TopicId) -> Vec<Option<i64>>;
     /// Returns the value of `ottla.table.id`.
     fn marker(&self) -> Option<String>;
     /// Returns a folder for temporary files.
@@ -65,36 +69,24 @@ pub struct Topic {
     pub definition: Definition,
     pub interval: Duration,
     pub retention: Duration,
-    pub role: Role,
-    /// Whether the store shows that a committer is at work whenever the table lacks records. It
-    /// does not below feature level 2, and not for a mirror, whose latest cut may stay behind its
-    /// logs.
-    pub shows_progress: bool,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Role {
-    Committer,
-    Reader { committer: Option<BrokerId> },
-}
-
-pub struct Replica {
-    pub partition: i32,
-    pub log_start_offset: i64,
-    pub high_watermark: i64,
+    pub is_committer: bool,
 }
 
 /// Runs until it is dropped.
 pub struct Service {
-    _jobs: [JobHandle; 2],
+    _jobs: [JobHandle; 3],
 }
 
 struct Shared {
     host: Box<dyn Host>,
     board: Board,
-    /// The store as the committers use it, and as the readers do.
     tables: Tables,
-    readers_tables: Tables,
+    /// The session of [`Access`]. Its requests are small, so a long wait is a hang.
+    checked_tables: Tables,
+    /// Whether a commit has met an error of the store since [`Access`] last wrote to it.
+    doubts_writes: AtomicBool,
+    /// The shortest commit interval of this broker's topics, if it has any.
+    shortest_interval: Mutex<Option<Duration>>,
     catalog: Option<Arc<Catalog>>,
     commits: Lane,
     reads: Lane,
@@ -118,11 +110,16 @@ impl Service {
             shared: Arc::clone(&shared),
             by_topic: BTreeMap::new(),
         };
+        let reporter = |duty| shared.reporter(duty, "");
         let lane = Lane::new("tables", 1);
-        let assigning = lane.start(shared.reporter("starting the tables' jobs", ""), assigning);
-        let reporter = shared.reporter("waiting for the tables' store", "");
+        let waits = Waits::new(Arc::clone(&shared));
+        let access = Access(Arc::clone(&shared));
         Service {
-            _jobs: [assigning, lane.start(reporter, Waits::new(shared))],
+            _jobs: [
+                lane.start(reporter("starting the tables' jobs"), assigning),
+                lane.start(reporter("waiting for the tables' store"), waits),
+                Lane::new("tables-check", 1).start(reporter("checking the tables' store"), access),
+            ],
         }
     }
 }
@@ -133,7 +130,9 @@ impl Shared {
             host: Box::new(host),
             board: board.clone(),
             tables: tables.session("tables"),
-            readers_tables: tables.session("tables"),
+            checked_tables: tables.session("tables"),
+            doubts_writes: AtomicBool::new(false),
+            shortest_interval: Mutex::default(),
             catalog: catalog.map(Arc::new),
             commits: Lane::new("tables-commit", THREADS),
             reads: Lane::new("tables-read", THREADS),
@@ -158,85 +157,89 @@ impl Shared {
         if properties.definition.is_log() {
             self.had_log_table.lock().insert(id);
         }
-        status.note_head(head, &properties, now());
+        status.note_head(head, &properties);
         self.host.release(id, properties.position.needed_from());
         Ok(())
     }
 }
 
-/// Only an operator can end a conflict.
+/// Only an operator can end a conflict. An error of the store may concern only one topic's folder,
+/// so it is left to [`Access`] to move this broker's commits to another one.
 fn failure(error: Error) -> Failure {
-    let is_permanent = error.reason == Reason::TableConflict;
-    let mut failure = Failure::from(error);
-    if is_permanent {
-        failure.kind = FailureKind::Permanent;
+    let kind = match error.reason {
+        Reason::TableConflict => FailureKind::Permanent,
+        _ => FailureKind::Transient,
+    };
+    Failure {
+        kind,
+        ..Failure::from(error)
     }
-    failure
 }
 
 struct Assigning {
     shared: Arc<Shared>,
-    by_topic: BTreeMap<TopicId, Jobs>,
+    by_topic: BTreeMap<TopicId, Work>,
 }
 
 impl Job for Assigning {
     fn step(&mut self, _: &Context) -> Result<Next, Failure> {
         let mut earlier = std::mem::take(&mut self.by_topic);
-        for topic in self.shared.host.topics() {
+        let topics = self.shared.host.topics();
+        *self.shared.shortest_interval.lock() = topics.iter().map(|it| it.interval).min();
+        for topic in topics {
             // A topic may be undeleted under another name.
             let known = earlier.remove(&topic.id);
-            let known = known.filter(|jobs| jobs.status.lock().topic.name == topic.name);
-            let mut jobs = known.unwrap_or_else(|| Jobs::start(&self.shared, &topic));
-            jobs.update(&self.shared, &topic);
-            self.by_topic.insert(topic.id, jobs);
+            let known = known.filter(|work| work.status.lock().topic.name == topic.name);
+            let mut work = known.unwrap_or_else(|| Work::start(&self.shared, &topic));
+            work.update(&self.shared, &topic);
+            self.by_topic.insert(topic.id, work);
         }
         Ok(Next::Idle(POLL_INTERVAL))
     }
 }
 
 /// This broker's work on one topic.
-struct Jobs {
+struct Work {
     status: Arc<Mutex<Status>>,
     /// It outlives a change of the committer, and ends with the table even if a job hangs.
-    reporter: Reporter,
-    reading: JobHandle,
-    committing: Option<JobHandle>,
+    losses: Reporter,
+    job: JobHandle,
     was_overtaken: bool,
 }
 
-impl Jobs {
-    fn start(shared: &Arc<Shared>, topic: &Topic) -> Jobs {
+impl Work {
+    fn start(shared: &Arc<Shared>, topic: &Topic) -> Work {
         let status = Arc::new(Mutex::new(Status::new(topic.clone(), now())));
-        let reading = Reading::new(shared, &status, topic);
-        let of_reading = shared.reporter("reading the tables' store", &topic.name);
-        Jobs {
-            reporter: shared.reporter("the next commit", &topic.name),
-            reading: shared.reads.start(of_reading, reading),
-            committing: None,
+        Work {
+            losses: shared.reporter("keeping the table", &topic.name),
+            job: start_job(shared, &status, topic),
             was_overtaken: false,
             status,
         }
     }
 
     fn update(&mut self, shared: &Arc<Shared>, topic: &Topic) {
-        let replicas = shared.host.replicas(topic.id);
+        let log_starts = topic.is_committer.then(|| shared.host.log_starts(topic.id));
         let mut status = self.status.lock();
-        let has_changed = status.set_topic(topic, now());
-        let is_overtaken = status.is_overtaken(&replicas);
-        let deadline = status.deadline(&replicas, now());
-        self.reporter.set_deadline(Some(deadline));
-        self.reporter.set_losses(status.losses.clone());
+        let earlier = status.set_topic(topic, now());
+        let is_overtaken = log_starts.is_some_and(|starts| status.is_overtaken(&starts));
+        let deadline = status.deadline();
+        self.losses.set_losses(status.losses.clone());
         drop(status);
-        if has_changed {
-            self.reading.wake();
-        }
-        match &self.committing {
-            _ if topic.role != Role::Committer => self.committing = None,
-            None => self.committing = Some(Committing::start(shared, &self.status, topic)),
+        if earlier.is_committer != topic.is_committer {
+            self.job = start_job(shared, &self.status, topic);
+        } else if earlier != *topic || is_overtaken && !self.was_overtaken {
             // A commit stores a loss, so the loss is reported before the interval has passed.
-            Some(job) if has_changed || is_overtaken && !self.was_overtaken => job.wake(),
-            Some(_) => {}
+            self.job.wake();
         }
+        self.job.reporter().set_deadline(deadline);
         self.was_overtaken = is_overtaken;
+    }
+}
+
+fn start_job(shared: &Arc<Shared>, status: &Arc<Mutex<Status>>, topic: &Topic) -> JobHandle {
+    match topic.is_committer {
+        true => Committing::start(shared, status, topic),
+        false => Reading::start(shared, status, topic),
     }
 }

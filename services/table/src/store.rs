@@ -20,8 +20,6 @@ use crate::{damaged, random_uuid};
 /// The largest file that is read. The writer's files are much smaller.
 const FILE_BYTES_MAX: u64 = 1 << 30;
 const HINT: &str = "metadata/version-hint.text";
-/// It is named like a file of version 0, so every sweep deletes it.
-const PROGRESS: &str = "manifests/0000000000-00000000-0000-0000-0000-000000000000.progress";
 
 /// One of the two Iceberg tables of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -228,16 +226,6 @@ impl TableStore {
         Error::new(Reason::TableConflict, ErrorKind::Conflict, what)
             .why("it has the only copy of those records, and their offsets are used again")
             .hint(format!("move {folder} away to start a new table"))
-    }
-
-    /// Shows the other brokers that a long commit is not hanging.
-    pub(crate) fn show_progress(&self) -> Outcome {
-        self.write(Part::Rows, PROGRESS, random_uuid().to_string().into())
-    }
-
-    /// Returns bytes that change with each call of [`TableStore::show_progress`].
-    pub(crate) fn progress(&self) -> Outcome<Option<Bytes>> {
-        Ok(self.objects().get(&self.path(Part::Rows, PROGRESS), 64)?)
     }
 
     /// Commits a version. Returns false if another committer was first. After an error, the

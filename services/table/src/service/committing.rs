@@ -1,47 +1,26 @@
 //! The job that commits one topic's tables, and deletes the files of their expired snapshots.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::sync::atomic::Ordering;
 
-use ottla_client::error::Outcome;
+use ottla_client::error::{Outcome, Reason};
 use ottla_client::state::Remote;
 use ottla_platform::{elapsed, now};
 use ottla_service::{Context, Failure, Job, JobHandle, Next};
 use parking_lot::Mutex;
 
 use super::publishing::Publisher;
-use super::status::{PROGRESS_INTERVAL, Status};
+use super::status::Status;
 use super::{Shared, Topic, failure};
 use crate::committer::Committer;
 use crate::losses::{cluster_at, had_log_table};
-use crate::store::TableStore;
 use crate::table::Source;
 
 pub(super) struct Committing {
     shared: Arc<Shared>,
-    progress: Arc<Progress>,
+    status: Arc<Mutex<Status>>,
     committer: Option<Committer>,
     publisher: Option<Publisher>,
-}
-
-/// Tells this broker, and through the store the others, that a commit is not hanging.
-struct Progress {
-    status: Arc<Mutex<Status>>,
-    store: TableStore,
-    show_at: Mutex<Option<Instant>>,
-}
-
-impl Progress {
-    fn note(&self) {
-        let now = now();
-        self.status.lock().awaited_since = now;
-        let mut show_at = self.show_at.lock();
-        if show_at.is_some_and(|at| at <= now) {
-            *show_at = Some(now + PROGRESS_INTERVAL);
-            drop(show_at);
-            let _is_shown_again_later = self.store.show_progress();
-        }
-    }
 }
 
 impl Committing {
@@ -52,11 +31,7 @@ impl Committing {
     ) -> JobHandle {
         let job = Committing {
             shared: Arc::clone(shared),
-            progress: Arc::new(Progress {
-                status: Arc::clone(status),
-                store: shared.tables.of(&topic.name, topic.id),
-                show_at: Mutex::default(),
-            }),
+            status: Arc::clone(status),
             committer: None,
             publisher: Publisher::start(shared, topic),
         };
@@ -65,8 +40,9 @@ impl Committing {
     }
 
     fn new_committer(&self, topic: &Topic) -> Committer {
-        let progress = Arc::clone(&self.progress);
-        let tables = self.shared.tables.watched_by(move || progress.note());
+        let status = Arc::clone(&self.status);
+        let note_progress = move || status.lock().progressed_at = now();
+        let tables = self.shared.tables.watched_by(note_progress);
         let committer = Committer::new(&tables, &topic.name, topic.id, &self.shared.host.scratch());
         let shared = Arc::clone(&self.shared);
         let Topic { name, id, .. } = topic.clone();
@@ -98,7 +74,7 @@ impl Committing {
         // A query that waits for a broker repeats its numbers.
         let watcher = |done: u64, total: u64| {
             if last.replace((done, total)) != Some((done, total)) {
-                self.progress.note();
+                self.status.lock().progressed_at = now();
             }
             !context.is_stopped()
         };
@@ -114,7 +90,7 @@ impl Committing {
         );
         if let Some(head) = committer.head() {
             // An error drops the committer, because the real store may not have its head.
-            shared.accept(&self.progress.status, &marker, head)?;
+            shared.accept(&self.status, &marker, head)?;
             if let Some(publisher) = &mut self.publisher {
                 publisher.offer(head);
             }
@@ -134,15 +110,16 @@ impl Committing {
 impl Job for Committing {
     fn step(&mut self, context: &Context) -> Result<Next, Failure> {
         let began = now();
-        let mut status = self.progress.status.lock();
-        status.commits += 1;
-        status.awaited_since = began;
+        let mut status = self.status.lock();
+        status.progressed_at = began;
         let topic = status.topic.clone();
         drop(status);
-        *self.progress.show_at.lock() = topic.shows_progress.then(|| began + PROGRESS_INTERVAL);
-        let outcome = self.commit(&topic, context);
-        self.progress.status.lock().commits -= 1;
-        outcome.map_err(failure)?;
+        if let Err(error) = self.commit(&topic, context) {
+            if let Reason::StoreFailed | Reason::StoreAccessDenied = error.reason {
+                self.shared.doubts_writes.store(true, Ordering::Relaxed);
+            }
+            return Err(failure(error));
+        }
         Ok(Next::Succeeded(
             topic.interval.saturating_sub(elapsed(began)),
         ))

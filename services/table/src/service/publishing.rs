@@ -92,10 +92,8 @@ impl Job for Publishing {
     }
 }
 
-/// A broker whose catalog fails can still commit, so it keeps its tables.
 fn of_catalog(mut failure: Failure) -> Failure {
     if failure.kind != FailureKind::Permanent {
-        failure.kind = FailureKind::Transient;
         let hint = "check the catalog and the keys below ottla.table.catalog";
         failure.hint = Some(hint.to_owned());
     }

@@ -1,38 +1,28 @@
 //! What a broker knows about one topic's table, and when its next commit is overdue.
-//!
-//! A table is awaited while a commit runs on this broker, or while a local replica ends elsewhere
-//! than the table. It is overdue if it is awaited for too long without a sign of progress. So an
-//! idle topic is never overdue, and the brokers notice a committer that does nothing.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_service::Loss;
-use ottla_state::Cut;
 
-use super::{Replica, Topic};
-use crate::metadata::summary;
+use super::Topic;
 use crate::properties::Properties;
 use crate::store::{Head, HeadId};
 
-/// A commit that takes longer than this shows its progress in the store, at this interval.
-pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// The time for a change of leader or a slow request. Two commit intervals are added to it: one
-/// until the commit begins, and one until another broker reads it.
+/// until the commit is due, and one in which it may wait for the commits of other tables.
 const GRACE: Duration = Duration::from_secs(30);
 
 pub(super) struct Status {
     pub(super) topic: Topic,
     /// The version whose records are released.
     pub(super) head: Option<HeadId>,
+    /// The losses of that version. They stay until a new table replaces one that was removed.
     pub(super) losses: Vec<Loss>,
-    /// The cut of that version, and the offsets from which it still needs the records.
-    pub(super) ends: Vec<i64>,
+    /// The offsets from which that version still needs the records.
     needed: Vec<i64>,
-    /// The number of running commits. That of a stopped job may overlap with a new one.
-    pub(super) commits: usize,
-    /// The last time at which the table made progress, or was not awaited.
-    pub(super) awaited_since: Instant,
+    /// The last time at which a commit began, read records or sent a request to the store.
+    pub(super) progressed_at: Instant,
 }
 
 impl Status {
@@ -41,29 +31,21 @@ impl Status {
             topic,
             head: None,
             losses: Vec::new(),
-            ends: Vec::new(),
             needed: Vec::new(),
-            commits: 0,
-            awaited_since: now,
+            progressed_at: now,
         }
     }
 
-    /// Returns true if the topic has changed.
-    pub(super) fn set_topic(&mut self, topic: &Topic, now: Instant) -> bool {
-        if topic.interval < self.topic.interval {
-            self.awaited_since = now;
+    /// Returns the topic as it was. A change makes a commit due, so the deadline counts from it.
+    pub(super) fn set_topic(&mut self, topic: &Topic, now: Instant) -> Topic {
+        if self.topic != *topic {
+            self.progressed_at = now;
         }
-        std::mem::replace(&mut self.topic, topic.clone()) != *topic
+        std::mem::replace(&mut self.topic, topic.clone())
     }
 
-    pub(super) fn note_head(&mut self, head: &Head, properties: &Properties, now: Instant) {
-        if self.head.replace(head.id()) == Some(head.id()) {
-            return;
-        }
-        self.awaited_since = now;
-        let cut = head.metadata.current().map(|it| it.get(summary::CUT));
-        let cut: Cut = cut.and_then(|it| it.parse().ok()).unwrap_or_default();
-        self.ends = cut.0;
+    pub(super) fn note_head(&mut self, head: &Head, properties: &Properties) {
+        self.head = Some(head.id());
         self.needed = properties.position.resume();
         let losses = properties.missing.iter().map(|(partition, offsets)| Loss {
             topic: Arc::clone(&self.topic.name),
@@ -74,28 +56,15 @@ impl Status {
         self.losses = losses.collect();
     }
 
-    /// The losses stay until a new table replaces the one that was removed.
-    pub(super) fn note_no_head(&mut self) {
-        self.head = None;
-        self.ends.clear();
-    }
-
     /// Whether a replica has removed records that the table still needs.
-    pub(super) fn is_overtaken(&self, replicas: &[Replica]) -> bool {
-        let mut all = replicas.iter();
-        all.any(|it| it.log_start_offset > offset_of(&self.needed, it))
+    pub(super) fn is_overtaken(&self, log_starts: &[Option<i64>]) -> bool {
+        let needed = self.needed.iter().copied().chain(std::iter::repeat(0));
+        let mut all = log_starts.iter().zip(needed);
+        all.any(|(start, needed)| *start > Some(needed))
     }
 
-    pub(super) fn deadline(&mut self, replicas: &[Replica], now: Instant) -> Instant {
-        let differs = |it: &Replica| it.high_watermark != offset_of(&self.ends, it);
-        if self.commits == 0 && !replicas.iter().any(differs) {
-            self.awaited_since = now;
-        }
-        self.awaited_since + 2 * self.topic.interval + GRACE
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        let deadline = self.progressed_at + 2 * self.topic.interval + GRACE;
+        self.topic.is_committer.then_some(deadline)
     }
-}
-
-fn offset_of(offsets: &[i64], replica: &Replica) -> i64 {
-    let offset = offsets.get(replica.partition as usize);
-    offset.copied().unwrap_or(0)
 }

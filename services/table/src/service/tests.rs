@@ -1,9 +1,7 @@
-//! Tests when a commit is overdue, and what a broker reports while another one commits.
+//! Tests when a commit is overdue, and which failures take the commits away from a broker.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Instant;
 
-use ottla_client::error::ErrorKind;
 use ottla_service::Condition;
 use ottla_store::Marker;
 use ottla_store::fake::{Fake, Fault};
@@ -26,92 +24,52 @@ fn topic() -> Topic {
         },
         interval: MINUTE,
         retention: MINUTE,
-        role: Role::Reader {
-            committer: Some(BrokerId(2)),
-        },
-        shows_progress: true,
+        is_committer: true,
     }
 }
 
-fn replica(partition: i32, high_watermark: i64) -> Replica {
-    Replica {
-        partition,
-        log_start_offset: 0,
-        high_watermark,
-    }
-}
-
-/// Returns the status of a table whose partition 0 ends at offset 5, and the time of its start.
-fn status() -> (Status, Instant) {
+#[test]
+fn only_a_committer_has_a_deadline_and_it_counts_from_the_last_change_of_the_topic() {
     let start = now();
-    let mut status = Status::new(topic(), start);
-    status.ends = vec![5];
-    (status, start)
-}
-
-#[test]
-fn the_deadline_of_an_idle_topic_moves_with_the_clock() {
-    let (mut status, start) = status();
-    let deadline = status.deadline(&[replica(0, 5), replica(1, 0)], start + HOUR);
-    assert_eq!(deadline, start + HOUR + ALLOWED);
-}
-
-#[test]
-fn the_deadline_stays_while_a_log_ends_elsewhere_than_its_table() {
-    for replica in [replica(0, 6), replica(0, 4), replica(1, 1)] {
-        let (mut status, start) = status();
-        assert_eq!(status.deadline(&[replica], start + HOUR), start + ALLOWED);
-    }
-}
-
-#[test]
-fn the_deadline_stays_during_a_commit_on_a_broker_without_replicas() {
-    let (mut status, start) = status();
-    status.commits = 1;
-    assert_eq!(status.deadline(&[], start + HOUR), start + ALLOWED);
-}
-
-#[test]
-fn a_shorter_interval_counts_from_its_change_and_a_new_committer_gets_no_more_time() {
-    let (mut status, start) = status();
-    let mut topic = topic();
     let later = start + HOUR;
-    topic.role = Role::Committer;
-    assert!(status.set_topic(&topic, later) && !status.set_topic(&topic, later));
-    assert_eq!(status.deadline(&[replica(0, 6)], later), start + ALLOWED);
+    let mut topic = topic();
+    let mut status = Status::new(topic.clone(), start);
+    status.set_topic(&topic, later);
+    assert_eq!(status.deadline(), Some(start + ALLOWED));
     topic.interval = MINUTE / 2;
-    assert!(status.set_topic(&topic, later));
-    let deadline = status.deadline(&[replica(0, 6)], later);
-    assert_eq!(deadline, later + ALLOWED - MINUTE);
+    status.set_topic(&topic, later);
+    assert_eq!(status.deadline(), Some(later + ALLOWED - MINUTE));
+    topic.is_committer = false;
+    status.set_topic(&topic, later);
+    assert_eq!(status.deadline(), None);
 }
 
-/// A broker with one record of [`topic`], whose committer does nothing by itself.
+/// The committer of [`topic`], whose connections hang.
 #[derive(Clone, Default)]
-struct Follower {
+struct Hanging {
+    connects: Arc<AtomicUsize>,
     polls: Arc<AtomicUsize>,
 }
 
-impl Host for Follower {
+impl Host for Hanging {
     fn connect(&self) -> Outcome<Cluster> {
-        let what = "this broker has no cluster";
-        Err(Error::new(
-            Reason::ConnectFailed,
-            ErrorKind::Unavailable,
-            what,
-        ))
+        self.connects.fetch_add(1, Ordering::SeqCst);
+        loop {
+            std::thread::park();
+        }
     }
 
     fn schemas(&self, _: &str) -> Box<dyn Schemas> {
-        unreachable!("only a committer needs schemas")
+        unreachable!("no commit gets a connection")
     }
 
     fn topics(&self) -> Vec<Topic> {
+        self.polls.fetch_add(1, Ordering::SeqCst);
         vec![topic()]
     }
 
-    fn replicas(&self, _: TopicId) -> Vec<Replica> {
-        self.polls.fetch_add(1, Ordering::SeqCst);
-        vec![replica(0, 1)]
+    fn log_starts(&self, _: TopicId) -> Vec<Option<i64>> {
+        Vec::new()
     }
 
     fn marker(&self) -> Option<String> {
@@ -119,7 +77,7 @@ impl Host for Follower {
     }
 
     fn scratch(&self) -> PathBuf {
-        unreachable!("only a committer has temporary files")
+        unreachable!("no commit gets a connection")
     }
 
     fn release(&self, _: TopicId, _: Vec<(Offset, LeaderEpoch)>) {
@@ -135,48 +93,49 @@ fn marked_tables() -> (Tables, Fake) {
 }
 
 #[test]
-fn a_follower_reports_a_silent_committer_also_while_its_own_store_hangs() {
+fn a_commit_that_hangs_becomes_overdue_also_while_the_store_hangs() {
     for outage in [None, Some(("", Fault::Hangs))] {
         let (tables, fake) = marked_tables();
         fake.lock().faults.outage = outage;
         let board = Board::default();
         let start = now();
-        let host = Follower::default();
+        let host = Hanging::default();
         let _service = Service::start(&tables, None, host.clone(), &board);
         let overdue = |at| {
             let mut all = board.findings(at).into_iter();
             all.find(|it| matches!(it.condition, Condition::Overdue(_)))
         };
-        let finding = wait::until_some(|| overdue(start + HOUR));
+        let wait_for_poll = || {
+            let polls = host.polls.load(Ordering::SeqCst);
+            wait::until(|| host.polls.load(Ordering::SeqCst) >= polls + 2);
+        };
+        wait::until(|| host.connects.load(Ordering::SeqCst) == 1);
+        wait_for_poll();
+        let finding = overdue(start + HOUR).unwrap();
         assert_eq!(finding.subject.name, "t");
         assert_eq!(overdue(start + ALLOWED), None);
-        let polls = host.polls.load(Ordering::SeqCst);
-        wait::until(|| host.polls.load(Ordering::SeqCst) >= polls + 2);
+        wait_for_poll();
         assert_eq!(overdue(start + HOUR), Some(finding));
     }
 }
 
 #[test]
-fn only_a_new_sign_of_progress_in_the_store_gives_the_committer_more_time() {
-    let (tables, _fake) = marked_tables();
-    let shared = Arc::new(Shared::new(
-        &tables,
-        None,
-        Follower::default(),
-        &Board::default(),
-    ));
-    let long_ago = now().checked_sub(status::PROGRESS_INTERVAL).unwrap();
-    let status = Arc::new(Mutex::new(Status::new(topic(), long_ago)));
-    let mut reading = Reading::new(&shared, &status, &topic());
-    let mut gets_more_time = || {
-        status.lock().awaited_since = long_ago;
-        reading.read(&topic()).unwrap();
-        status.lock().awaited_since > long_ago
-    };
-    assert!(!gets_more_time());
-    for _ in 0..2 {
-        tables.of("t", TopicId::default()).show_progress().unwrap();
-        assert!(gets_more_time());
-        assert!(!gets_more_time());
-    }
+fn only_an_error_outside_of_the_topics_folders_counts_as_a_failure_of_the_store() {
+    let (tables, fake) = marked_tables();
+    let shared = Shared::new(&tables, None, Hanging::default(), &Board::default());
+    let access = Access(Arc::new(shared));
+    let kind = || access.check().err().map(|error| Failure::from(error).kind);
+    fake.lock().faults.outage = Some(("put", Fault::Fails));
+    let in_folder = tables.of("t", TopicId::default());
+    let error = in_folder.write(crate::Part::Rows, "a", "a".into());
+    assert_eq!(failure(error.unwrap_err()).kind, FailureKind::Transient);
+
+    assert_eq!(kind(), None);
+    access.0.doubts_writes.store(true, Ordering::Relaxed);
+    assert_eq!([kind(), kind()], [Some(FailureKind::Store); 2]);
+    fake.lock().faults.outage = Some(("put t-", Fault::Fails));
+    assert_eq!(kind(), None);
+    assert_eq!(fake.lock().objects.len(), 1);
+    fake.lock().objects.clear();
+    assert_eq!(kind(), Some(FailureKind::Store));
 }

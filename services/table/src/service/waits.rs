@@ -33,13 +33,12 @@ impl Waits {
 
 impl Job for Waits {
     fn step(&mut self, _: &Context) -> Result<Next, Failure> {
-        let of_readers = self.shared.readers_tables.store.longest_wait();
-        let wait = of_readers.max(self.shared.tables.store.longest_wait());
+        let of_check = self.shared.checked_tables.store.longest_wait();
+        let wait = of_check.max(self.shared.tables.store.longest_wait());
         if std::mem::replace(&mut self.last_wait, wait).max(wait) < INTERVAL {
             return Ok(Next::Succeeded(INTERVAL));
         }
-        let topics = self.shared.host.topics();
-        let Some(interval) = topics.iter().map(|it| it.interval).min() else {
+        let Some(interval) = *self.shared.shortest_interval.lock() else {
             return Ok(Next::Succeeded(INTERVAL));
         };
         let limit = (interval * 10).clamp(REPORTED_MIN, REPORTED_MAX);
@@ -54,7 +53,7 @@ impl Job for Waits {
         self.hung_at = Some(now());
         Err(Failure {
             // A committer may only be uploading a large file, which another broker would repeat.
-            kind: match of_readers >= limit {
+            kind: match of_check >= limit {
                 true => FailureKind::Store,
                 false => FailureKind::Transient,
             },

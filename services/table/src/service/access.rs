@@ -1,0 +1,51 @@
+//! The job that finds out whether this broker can use the store. While it fails, the cluster gives
+//! the commits to other brokers. It goes on when they have moved, so the failure stays reported.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use ottla_client::error::Outcome;
+use ottla_service::{Context, Failure, Job, Next};
+
+use super::Shared;
+
+const INTERVAL: Duration = Duration::from_secs(5);
+/// This file is beside the marker, and outside of every topic's folder.
+const TEST_FILE: &str = ".ottla/write-test";
+
+pub(super) struct Access(pub(super) Arc<Shared>);
+
+impl Access {
+    pub(super) fn check(&self) -> Outcome {
+        let shared = &self.0;
+        let tables = &shared.checked_tables;
+        let marker = shared.host.marker();
+        if let Some(marker) = &marker {
+            tables.check_marker(marker)?;
+        }
+        if shared.doubts_writes.load(Ordering::Relaxed) {
+            if marker.is_none() {
+                tables.store.prepare()?;
+            }
+            tables.store.put(TEST_FILE, vec!["test".into()])?;
+            tables.store.delete(TEST_FILE)?;
+            shared.doubts_writes.store(false, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+}
+
+impl Job for Access {
+    fn step(&mut self, _: &Context) -> Result<Next, Failure> {
+        let has_tables = self.0.shortest_interval.lock().is_some();
+        if has_tables {
+            self.check()?;
+        }
+        Ok(Next::Succeeded(INTERVAL))
+    }
+
+    fn retry_delay_max(&self) -> Duration {
+        INTERVAL
+    }
+}
