@@ -282,6 +282,14 @@ fn a_hole_after_a_truncation_refuses_the_times_that_need_it() -> Result<()> {
         let text = source.fails(8, &format!("backup restore --rename t=r --at {time}"))?;
         ensure!(text.contains("offsets 20 to 24 were removed"), "{text}");
     }
+    // The second history's offsets 10 to 19 are in no backup either.
+    let report = source.fails(8, "backup verify")?;
+    for loss in [
+        "0 to 19 were removed, and a truncation",
+        "20 to 24 were removed before",
+    ] {
+        ensure!(report.contains(loss), "{report}");
+    }
     source.restores(&first)?;
     source.restores(&second)
 }
@@ -348,6 +356,20 @@ fn records_that_expire_after_an_election_begin_no_generation() -> Result<()> {
     source.produce("b", 20..25)?;
     let second = source.back_up()?;
     source.restores(&quiet)?;
+    source.restores(&second)
+}
+
+#[test]
+fn records_that_expire_before_a_restart_are_not_missed() -> Result<()> {
+    let source = Source::start(&[])?;
+    source.produce("a", 0..20)?;
+    let first = source.back_up()?;
+    source.run("topic trim t --before 20 --yes")?;
+    let source = source.restart()?;
+    source.produce("b", 20..25)?;
+    let second = source.back_up()?;
+    source.run("backup verify")?;
+    source.restores(&first)?;
     source.restores(&second)
 }
 

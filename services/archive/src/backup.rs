@@ -12,7 +12,7 @@ use ottla_coordinator::SHARE_STATE_TOPIC;
 use ottla_protocol::batch::BatchHeader;
 use ottla_protocol::types::TopicId;
 
-use crate::catalog::{Catalog, Cause, Hole};
+use crate::catalog::{Catalog, Hole};
 use crate::format::Manifest;
 
 mod continuity;
@@ -102,7 +102,8 @@ pub struct Created {
     pub manifest: Manifest,
     pub size_bytes: u64,
     pub objects: u64,
-    /// The holes, keyed by topic, partition and first offset.
+    /// The holes that this backup has met, keyed by topic, partition and first offset. The
+    /// manifest has the losses, whichever writer has met them.
     pub holes: BTreeMap<(String, i32, i64), Hole>,
     /// The errors for which topics were left out. The backup has succeeded only if there is none.
     pub errors: Vec<Error>,
@@ -121,7 +122,7 @@ pub fn create(
     let mut created = Created::default();
     for _ in 0..PASSES_MAX {
         let mut goal = Goal::now(cluster, wanted, whole)?;
-        goal.check_continuity(cluster, catalog, false)?;
+        goal.check_continuity(cluster, catalog, false, &BTreeMap::new())?;
         for (of, generation) in &goal.renewed {
             copier.continue_in(*of, *generation);
         }
@@ -186,16 +187,7 @@ pub fn create(
     publish(catalog, created)
 }
 
-fn publish(catalog: &Catalog, mut created: Created) -> Outcome<Created> {
-    // An interrupted backup, or a broker, may have been the one that met a hole.
-    for missed in &created.manifest.missed {
-        let place = (missed.topic.clone(), missed.partition, missed.offsets.start);
-        let hole = Hole {
-            offsets: missed.offsets.clone(),
-            cause: Cause::Removed,
-        };
-        created.holes.entry(place).or_insert(hole);
-    }
+fn publish(catalog: &Catalog, created: Created) -> Outcome<Created> {
     if !created.manifest.topics.is_empty() {
         catalog.publish(created.manifest.clone())?;
     } else if created.errors.is_empty() {

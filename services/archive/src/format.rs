@@ -11,7 +11,7 @@ use ottla_client::mirror::BatchRange;
 use ottla_storage::log::AppendTimeMetadata;
 
 pub use manifest::{Manifest, PartitionOffsets, Topic};
-pub use missed::Missed;
+pub use missed::{Missed, MissedCause};
 pub use ottla_storage::archive::{
     Draft, Kind, Name, Piece, Seal, VERSION, batches, decode, decode_head,
 };

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 
 use crate::backup::deletes_own_records;
 use crate::catalog::{Catalog, Cause, Object, Part, Pruned, arrange, missing};
-use crate::format::{Kind, Manifest, Missed, Name, PartitionOffsets, batches};
+use crate::format::{Kind, Manifest, Missed, MissedCause, Name, PartitionOffsets, batches};
 use crate::parallel::in_parallel;
 
 /// How often a partition is listed again because objects have been replaced during the reads.
@@ -167,7 +167,11 @@ pub fn verify(
                     is_leading = false;
                     continue;
                 };
-                let is_in_earlier = is_leading && hole.offsets.end <= earlier_end;
+                let own_start = match is_leading {
+                    true => hole.offsets.start.max(earlier_end),
+                    false => hole.offsets.start,
+                };
+                let is_in_earlier = hole.offsets.end <= own_start;
                 let is_lacking = hole.cause != Cause::Removed || ranges.has(&hole.offsets);
                 // A backup of an earlier release, or an interrupted one, has recorded no loss.
                 let is_missed = !is_in_earlier
@@ -178,8 +182,8 @@ pub fn verify(
                 let is_failure = is_lacking || is_missed;
                 let is_recorded = missed.iter().any(|it| {
                     (it.topic_id, it.partition) == of
-                        && !it.is_compacted
-                        && it.offsets.start <= hole.offsets.start
+                        && it.cause == MissedCause::Removed
+                        && it.offsets.start <= own_start
                         && hole.offsets.end <= it.offsets.end
                 });
                 let is_unfinished = hole.offsets.start >= end && hole.cause == Cause::Missing;

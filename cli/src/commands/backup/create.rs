@@ -92,12 +92,15 @@ fn report(created: &Created, url: &str, format: OutputFormat) {
     let holes = holes
         .iter()
         .map(|((topic, partition, _), hole)| format!("{topic}-{partition}: {hole}"));
-    let lacks = manifest
-        .lacks
-        .iter()
-        .chain(&manifest.settings.lacks)
-        .cloned();
-    let lacks = Vec::from_iter(holes.chain(lacks));
+    let mut lacks = Vec::from_iter(holes);
+    for missed in &manifest.missed {
+        let line = format!("{}-{}: {missed}", missed.topic, missed.partition);
+        if !lacks.contains(&line) {
+            lacks.push(line);
+        }
+    }
+    lacks.extend_from_slice(&manifest.lacks);
+    lacks.extend_from_slice(&manifest.settings.lacks);
     let time = time_text(manifest.time_ms);
     let topics = manifest.topics.len();
     if format == OutputFormat::Table {

@@ -56,15 +56,11 @@ impl Coverage {
         }
     }
 
-    pub(super) fn facts(&self, view: &View, is_goal_old: bool) -> BrokerFacts {
-        let all = view.partitions.iter();
+    pub(super) fn facts(&self, is_goal_old: bool) -> BrokerFacts {
         BrokerFacts {
             held_since_ms: Some(self.since_ms),
             is_goal_old,
             starts: self.starts.iter().copied().collect(),
-            unsafe_epochs: all
-                .filter_map(|it| Some((it.id(), it.unsafe_epoch?)))
-                .collect(),
         }
     }
 }

@@ -97,7 +97,7 @@ impl ManifestWriter {
         let coverage = pending.marker.coverage.as_ref().unwrap_or(poll.coverage);
         let usual = view.poll_interval() * USUAL_POLLS;
         let is_goal_old = self.taken.is_some_and(|at| elapsed(at) > usual);
-        goal.record_losses(&location.catalog, &coverage.facts(view, is_goal_old))?;
+        goal.record_losses(&location.catalog, &coverage.facts(is_goal_old))?;
         let manifest = &goal.manifest;
         location.check()?;
         match location.catalog.publish(manifest.clone()) {
@@ -145,7 +145,10 @@ impl Pending {
         let mut cluster = poll.shared.host.connect()?;
         let mut goal = Goal::now(&mut cluster, &|topic| topics.contains(topic), true)?;
         let coverage = poll.coverage.next(view, &goal, last);
-        goal.check_continuity(&mut cluster, &location.catalog, is_first)?;
+        let all = view.partitions.iter();
+        let unsafe_epochs = all.filter_map(|one| Some((one.id(), one.unsafe_epoch?)));
+        let unsafe_epochs = BTreeMap::from_iter(unsafe_epochs);
+        goal.check_continuity(&mut cluster, &location.catalog, is_first, &unsafe_epochs)?;
         let Manifest {
             settings, lacks, ..
         } = &mut goal.manifest;

@@ -5,7 +5,8 @@
 //! from that of its last backup. The copiers' own comparisons are not enough: they skip a partition
 //! whose offsets the archive already has, and they cannot compare a batch that the log has removed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use ottla_client::cluster::Cluster;
@@ -13,12 +14,12 @@ use ottla_client::cluster::offsets::EARLIEST;
 use ottla_client::error::{Outcome, Reason};
 use ottla_client::retry::Backoff;
 use ottla_protocol::continuity::{Continuity, Epochs, Evidence, Position, check};
-use ottla_protocol::types::{LeaderEpoch, Offset};
+use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 
 use super::goal::leader_epochs;
-use super::{Copied, Copier, Goal, Task, diverged, unfinished};
+use super::{Copied, Copier, Goal, Task, deletes_own_records, diverged, unfinished};
 use crate::catalog::{Catalog, Cause, Part, arrange};
-use crate::format::{Kind, PartitionOffsets};
+use crate::format::{Kind, MissedCause, PartitionOffsets};
 use crate::settings::is_tiered;
 
 /// How long a complete copy waits for the leaders that were elected during it.
@@ -27,11 +28,13 @@ const NEW_LEADER_WAIT: Duration = Duration::from_secs(5);
 impl Goal {
     /// Chooses a new generation for the partitions that need one, and leaves out the topics that
     /// cannot continue. With `checks_all`, it also checks the partitions whose epoch is the same.
+    /// `unsafe_epochs` has the last election of each partition that is known to have been unsafe.
     pub(crate) fn check_continuity(
         &mut self,
         cluster: &mut Cluster,
         catalog: &Catalog,
         checks_all: bool,
+        unsafe_epochs: &BTreeMap<(TopicId, i32), i32>,
     ) -> Outcome {
         let last = catalog.last_intact(self.manifest.time_ms)?;
         let had_diverged = last.diverged.clone();
@@ -89,8 +92,71 @@ impl Goal {
             if generation != before.generation {
                 self.renewed.insert(task.of(), generation);
             }
+            // In all other cases, the log has been shown to continue the last backup.
+            if has_new_epoch(task)
+                && before.leader_epoch.is_some()
+                && (generation != before.generation || now.start > before.end)
+                && !deletes_own_records(&task.topic)
+            {
+                let is_suspect = had_diverged.contains(&task.topic_id)
+                    || before.leader_epoch < unsafe_epochs.get(&task.of()).copied();
+                match self.replaced(cluster, task, before, now, is_suspect) {
+                    Ok(offsets) => {
+                        let missed = self.missed(task, offsets, MissedCause::Truncated);
+                        self.manifest.add_missed([missed]);
+                    }
+                    Err(error) => self.fail(task.topic_id, error),
+                }
+            }
         }
         Ok(())
+    }
+
+    /// Returns the offsets of the last backup at which the log may have had other records, and has
+    /// removed them. `is_suspect` says whether anything else points to a truncation.
+    fn replaced(
+        &self,
+        cluster: &mut Cluster,
+        task: &Task,
+        before: PartitionOffsets,
+        now: PartitionOffsets,
+        is_suspect: bool,
+    ) -> Outcome<Range<i64>> {
+        let from = match self.check_log(cluster, task, &position(before), now)? {
+            Continuity::Diverged { at } if at.0 > now.start => at.0,
+            Continuity::Diverged { .. } => before.start,
+            Continuity::Gap(offsets) => offsets.start.0,
+            Continuity::Unknown if is_suspect => before.start,
+            // The expiry of all records and a restart also leave no evidence. The new generation
+            // keeps the two histories apart, if there are two.
+            Continuity::Unknown | Continuity::Continues | Continuity::LeaderBehind => before.end,
+        };
+        let removed_to = match self.is_compacted(task) {
+            true => now.start.max(self.compacted_to(task.of())),
+            false => now.start,
+        };
+        Ok(from..before.end.min(removed_to))
+    }
+
+    /// Checks a copy against the log's bounds, and also against its epochs if they can say more.
+    fn check_log(
+        &self,
+        cluster: &mut Cluster,
+        task: &Task,
+        copy: &Position,
+        now: PartitionOffsets,
+    ) -> Outcome<Continuity> {
+        let mut log = self.evidence(task, copy, now);
+        let needs_epochs = match check(copy, &log) {
+            Continuity::Continues | Continuity::LeaderBehind => false,
+            Continuity::Diverged { .. } => log.start < copy.end,
+            Continuity::Gap(_) | Continuity::Unknown => copy.start < copy.end,
+        };
+        if let Some(epoch) = copy.epoch().filter(|_| needs_epochs) {
+            let leader = leader_of(cluster, task)?;
+            log.epochs = cluster.end_of_epoch(leader, &task.at(), epoch)?;
+        }
+        Ok(check(copy, &log))
     }
 
     /// Returns the generation in which a partition continues.
@@ -105,14 +171,7 @@ impl Goal {
     ) -> Outcome<u32> {
         let next = compared.generation.saturating_add(1);
         for copy in self.uncompared(task, &compared, before) {
-            let mut log = self.evidence(task, &copy, now);
-            if matches!(check(&copy, &log), Continuity::Gap(_) | Continuity::Unknown)
-                && let Some(epoch) = copy.epoch().filter(|_| copy.start < copy.end)
-            {
-                let leader = leader_of(cluster, task)?;
-                log.epochs = cluster.end_of_epoch(leader, &task.at(), epoch)?;
-            }
-            match check(&copy, &log) {
+            match self.check_log(cluster, task, &copy, now)? {
                 Continuity::Continues => {}
                 Continuity::LeaderBehind => {
                     return Err(unfinished(task, "its leader is behind the archive"));

@@ -18,15 +18,25 @@ pub struct Missed {
     pub topic_id: TopicId,
     pub partition: i32,
     pub offsets: Range<i64>,
-    /// Whether the archive has the records that compaction had left.
-    pub is_compacted: bool,
+    pub cause: MissedCause,
     /// The time of the backup that found the loss. No later time needs the records.
     pub time_ms: i64,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MissedCause {
+    /// The archive has records at these offsets, but the log may have had others there later.
+    Truncated,
+    /// The archive has a hole.
+    Removed,
+    /// The archive has the records that compaction had left.
+    Compacted,
+}
+
 impl Missed {
-    fn group(&self) -> (TopicId, i32, bool) {
-        (self.topic_id, self.partition, self.is_compacted)
+    fn group(&self) -> (TopicId, i32, MissedCause) {
+        (self.topic_id, self.partition, self.cause)
     }
 
     fn join(&mut self, other: &Missed) {
@@ -40,15 +50,14 @@ impl fmt::Display for Missed {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let first = self.offsets.start;
         let last = self.offsets.end - 1;
-        let cause = if self.is_compacted {
-            "compacted"
-        } else {
-            "removed"
+        let cause = match self.cause {
+            MissedCause::Truncated => {
+                "removed, and a truncation may have replaced their archived records before that"
+            }
+            MissedCause::Removed => "removed before they were archived",
+            MissedCause::Compacted => "compacted before they were archived",
         };
-        write!(
-            out,
-            "offsets {first} to {last} were {cause} before they were archived"
-        )
+        write!(out, "offsets {first} to {last} were {cause}")
     }
 }
 
@@ -87,7 +96,7 @@ mod tests {
             partition,
             time_ms: offsets.end,
             offsets,
-            is_compacted: false,
+            cause: MissedCause::Removed,
         }
     }
 
