@@ -23,8 +23,6 @@ pub(super) struct Status {
     backups: BTreeMap<TopicId, (i64, Instant)>,
     interval: Duration,
     first_copy_ms: i64,
-    /// When the interval was last changed, or a first copy was last seen to go on.
-    extended: Instant,
     /// It is named for the topic that is due first.
     _overdue: Option<Reporter>,
     truncated: BTreeMap<TopicId, Reporter>,
@@ -38,7 +36,6 @@ impl Status {
             backups: BTreeMap::new(),
             interval: Duration::ZERO,
             first_copy_ms: 0,
-            extended: now(),
             _overdue: None,
             truncated: BTreeMap::new(),
             losses: board.reporter(CopyKind::Backup, DUTY, ""),
@@ -48,14 +45,18 @@ impl Status {
     /// A broker that is not part of its cluster does not read the archive, so it has no deadline.
     pub(super) fn suspend(&mut self) {
         self._overdue = None;
+        self.backups.clear();
     }
 
     pub(super) fn update(&mut self, view: &View, backup: &Manifest, first_copy_ms: i64) {
         let now = now();
-        if view.interval != self.interval || first_copy_ms > self.first_copy_ms {
-            self.interval = view.interval;
-            self.first_copy_ms = first_copy_ms.max(self.first_copy_ms);
-            self.extended = now;
+        if std::mem::replace(&mut self.interval, view.interval) != view.interval {
+            self.backups.clear();
+        }
+        // A first copy excuses only the topics that have no backup. The others are getting old.
+        if first_copy_ms > self.first_copy_ms {
+            self.first_copy_ms = first_copy_ms;
+            self.backups.retain(|_, (time_ms, _)| *time_ms > 0);
         }
         let times = BTreeMap::from_iter(backup.topics.iter().map(|it| (it.id, it.until_ms)));
         let before = std::mem::take(&mut self.backups);
@@ -80,7 +81,7 @@ impl Status {
         let (since, topic) = oldest;
         let allowed = view.interval.saturating_mul(2).saturating_add(GRACE);
         let overdue = self.board.reporter(CopyKind::Backup, DUTY, topic);
-        overdue.set_deadline(since.max(self.extended).checked_add(allowed));
+        overdue.set_deadline(since.checked_add(allowed));
         self._overdue = Some(overdue);
         let losses = backup.missed.iter().map(|missed| Loss {
             topic: missed.topic.as_str().into(),
@@ -198,6 +199,16 @@ mod tests {
         };
         let found = [0, 0, 5, 5, 6, 0].map(&mut is_overdue_after);
         assert_eq!(found, [false, true, false, true, false, true]);
+    }
+
+    #[test]
+    fn a_first_copy_does_not_defer_the_deadline_of_other_topics() {
+        let board = Board::default();
+        let mut status = Status::new(&board);
+        status.update(&view(&["a", "b"]), &backup(&[("b", 1)]), 0);
+        let due = between() + ALLOWED;
+        status.update(&view(&["a", "b"]), &backup(&[("b", 1)]), 5);
+        assert_eq!(overdue(&board, due), ["b"]);
     }
 
     #[test]
