@@ -14,6 +14,7 @@ mod share;
 mod status;
 mod watcher;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -70,6 +71,10 @@ pub struct View {
 impl View {
     fn is_manifest_writer(&self) -> bool {
         self.manifest_writer == self.node_id
+    }
+
+    fn topics(&self) -> BTreeSet<&str> {
+        self.partitions.iter().map(|one| &*one.topic).collect()
     }
 
     /// The interval between two polls of the store.

@@ -10,6 +10,7 @@ mod missed;
 use ottla_client::mirror::BatchRange;
 use ottla_storage::log::AppendTimeMetadata;
 
+pub(crate) use manifest::left_out;
 pub use manifest::{Manifest, PartitionOffsets, Topic};
 pub use missed::{Missed, MissedCause};
 pub use ottla_storage::archive::{

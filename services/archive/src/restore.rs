@@ -19,6 +19,7 @@ use ottla_client::cluster::Cluster;
 use ottla_client::error::Outcome;
 
 use crate::catalog::Catalog;
+use crate::format::left_out;
 use plan::Plan;
 use source::Source;
 pub use steps::{Event, execute};
@@ -72,7 +73,7 @@ pub fn prepare(
     let target = Target::of(cluster, request.is_whole())?;
     let choice = choice::choose(&newest.topics, &target, request).map_err(|mut error| {
         let lacks = newest.lacks.iter();
-        let lacks = lacks.filter(|it| choice::is_wanted(source::left_out(it), request));
+        let lacks = lacks.filter(|it| choice::is_wanted(left_out(it), request));
         let lines = Vec::from_iter(error.why.iter().chain(lacks).map(String::as_str));
         error.why = (!lines.is_empty()).then(|| lines.join("\n"));
         error

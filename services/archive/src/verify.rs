@@ -16,7 +16,9 @@ use parking_lot::Mutex;
 
 use crate::backup::deletes_own_records;
 use crate::catalog::{Catalog, Cause, Object, Part, Pruned, arrange, missing};
-use crate::format::{Kind, Manifest, Missed, MissedCause, Name, PartitionOffsets, batches};
+use crate::format::{
+    Kind, Manifest, Missed, MissedCause, Name, PartitionOffsets, batches, left_out,
+};
 use crate::parallel::in_parallel;
 
 /// How often a partition is listed again because objects have been replaced during the reads.
@@ -225,7 +227,7 @@ pub fn verify(
 }
 
 fn note_ended_topics(newest: &Manifest, wanted: &dyn Fn(&str) -> bool, report: &mut Report) {
-    let mut names = BTreeSet::from_iter(newest.lacks.iter().filter_map(|it| it.split(' ').next()));
+    let mut names = BTreeSet::from_iter(newest.lacks.iter().map(|it| left_out(it)));
     for topic in newest.topics.iter().filter(|topic| wanted(&topic.name)) {
         if newest.diverged.contains(&topic.id) {
             report.findings.push(Finding {

@@ -14,7 +14,7 @@ use super::coverage::Coverage;
 use super::location::{ArchiveLocation, BackupMarker};
 use super::{Shared, View, failure};
 use crate::backup::{Goal, Task};
-use crate::format::Manifest;
+use crate::format::{Manifest, left_out};
 use crate::parallel::in_parallel;
 use crate::settings::Settings;
 
@@ -118,7 +118,7 @@ impl ManifestWriter {
                 tracing::warn!("backups are incomplete: they have {lack}");
             }
         }
-        report(&self.completing, completeness(&manifest.lacks));
+        report(&self.completing, completeness(view, &manifest.lacks));
         self.pending = None;
         Ok(())
     }
@@ -141,7 +141,7 @@ impl Pending {
             last,
             ..
         } = *poll;
-        let topics = BTreeSet::from_iter(view.partitions.iter().map(|one| &*one.topic));
+        let topics = view.topics();
         let mut cluster = poll.shared.host.connect()?;
         let mut goal = Goal::now(&mut cluster, &|topic| topics.contains(topic), true)?;
         let coverage = poll.coverage.next(view, &goal, last);
@@ -253,11 +253,41 @@ fn objects_towards(tasks: &[Task], location: &ArchiveLocation, last: &Manifest) 
     Ok(counts.into_iter().sum())
 }
 
-fn completeness(lacks: &[String]) -> Outcome {
+/// A topic that was deleted or excluded during the backup does not count.
+fn completeness(view: &View, lacks: &[String]) -> Outcome {
+    let topics = view.topics();
+    let mut lacks = lacks.to_vec();
+    lacks.retain(|lack| topics.contains(left_out(lack)));
     if lacks.is_empty() {
         return Ok(());
     }
     let what = format!("the backup is missing {} topics", lacks.len());
     let first = &lacks[..lacks.len().min(NAMED_IN_LOG)];
     Err(Error::new(Reason::TopicsNotArchived, ErrorKind::Incomplete, what).why(first.join("; ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::archiver::Placement;
+
+    #[test]
+    fn a_backup_is_complete_without_a_topic_that_is_no_longer_archived() {
+        let kept = Placement {
+            topic: "kept".into(),
+            topic_id: Default::default(),
+            partition: 0,
+            copier: None,
+            is_in_sync: false,
+            unsafe_epoch: None,
+        };
+        let view = View {
+            partitions: vec![kept],
+            ..View::default()
+        };
+        let lacks = ["gone is left out: a", "kept is left out: b"].map(str::to_owned);
+        assert!(completeness(&view, &lacks[..1]).is_ok());
+        let error = completeness(&view, &lacks).unwrap_err();
+        assert_eq!(error.why.as_ref(), Some(&lacks[1]));
+    }
 }

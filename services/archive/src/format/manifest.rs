@@ -103,6 +103,11 @@ struct Envelope {
     manifest: Box<RawValue>,
 }
 
+/// Returns the topic that a sentence of [`Manifest::lacks`] is about. It starts with the name.
+pub(crate) fn left_out(lack: &str) -> &str {
+    lack.split(' ').next().unwrap_or_default()
+}
+
 fn checksum_of(manifest: &RawValue) -> String {
     format!("{:016x}", checksum(manifest.get().as_bytes()))
 }
@@ -159,8 +164,7 @@ impl Manifest {
 
     /// Returns the sentence that says why this backup has left out the topic.
     pub(crate) fn lack_of(&self, topic: &str) -> Option<&String> {
-        let mut lacks = self.lacks.iter();
-        lacks.find(|lack| lack.split(' ').next() == Some(topic))
+        self.lacks.iter().find(|lack| left_out(lack) == topic)
     }
 
     /// Returns the topics that this backup itself covers, excluding those carried over from earlier

@@ -17,7 +17,7 @@ use super::RestoreRequest;
 use super::choice::{Choice, is_wanted};
 use crate::as_of::{Archived, TopicCut};
 use crate::catalog::{Catalog, Cause, Object, Part};
-use crate::format::{Manifest, Topic, batches};
+use crate::format::{Manifest, Topic, batches, left_out};
 use crate::parallel::on_threads;
 use crate::settings::{Configs, Groups, Settings, TopicSettings};
 
@@ -159,12 +159,6 @@ fn logs(
         }
     }
     Ok(logs)
-}
-
-/// Returns the topic name from a manifest's sentence about a left-out topic. The sentence starts
-/// with the name.
-pub(super) fn left_out(lack: &str) -> &str {
-    lack.split(' ').next().unwrap_or_default()
 }
 
 /// The backups before and after a given time.
