@@ -16,7 +16,6 @@ mod watcher;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ottla_client::cluster::Cluster;
@@ -114,7 +113,7 @@ pub struct LocalLog {
 
 /// Archives until it is dropped. Interrupting the work at any point leaves a consistent archive.
 pub struct Archiver {
-    shared: Arc<Shared>,
+    store: Store,
     jobs: Vec<Arc<JobHandle>>,
 }
 
@@ -124,17 +123,15 @@ struct Shared {
     board: Board,
     /// The work of the last poll, until the copier takes it.
     request: Mutex<Option<CopyRequest>>,
-    is_stopped: AtomicBool,
 }
 
 impl Archiver {
     pub fn start(store: Store, board: &Board, host: impl Host) -> Archiver {
         let shared = Arc::new(Shared {
             host: Box::new(host),
-            store,
+            store: store.clone(),
             board: board.clone(),
             request: Mutex::default(),
-            is_stopped: AtomicBool::new(false),
         });
         let lane = |name| Lane::new(name, 1);
         let duty = |duty| board.reporter(CopyKind::Backup, duty, "");
@@ -144,16 +141,15 @@ impl Archiver {
         let watcher = lane("archive").start(duty("reaching the archive"), watcher);
         let pruner = lane("archive-prune").start(duty("pruning the archive"), Pruner::new(&shared));
         let jobs = vec![copier, Arc::new(watcher), Arc::new(pruner)];
-        Archiver { shared, jobs }
+        Archiver { store, jobs }
     }
 }
 
 impl Drop for Archiver {
     fn drop(&mut self) {
         // The jobs stop first, so that they do not report their cancelled requests.
-        self.shared.is_stopped.store(true, Ordering::Release);
         self.jobs.clear();
-        self.shared.store.cancel();
+        self.store.cancel();
     }
 }
 

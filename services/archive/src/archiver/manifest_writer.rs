@@ -3,12 +3,11 @@
 //! that is offline or makes no progress stays at its last backup and is reported.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_platform::{elapsed, now};
-use ottla_service::{Board, CopyKind, Reporter};
+use ottla_service::{Board, Context, CopyKind, Reporter};
 
 use super::coverage::Coverage;
 use super::location::{ArchiveLocation, BackupMarker};
@@ -67,9 +66,9 @@ impl ManifestWriter {
     }
 
     /// Advances the current backup.
-    pub(super) fn step(&mut self, poll: &Poll<'_>) {
+    pub(super) fn step(&mut self, poll: &Poll<'_>, context: &Context) {
         let outcome = self.advance(poll);
-        if !poll.shared.is_stopped.load(Ordering::Acquire) {
+        if !context.is_stopped() {
             report(&self.writing, outcome);
         }
     }

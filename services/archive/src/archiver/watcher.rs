@@ -47,7 +47,7 @@ impl Watcher {
         }
     }
 
-    fn poll(&mut self, view: &View) -> Outcome<Next> {
+    fn poll(&mut self, view: &View, context: &Context) -> Outcome<Next> {
         let known = &mut self.known;
         let Some(id) = &view.archive_id else {
             known.initializer.step(&self.shared, view)?;
@@ -65,20 +65,22 @@ impl Watcher {
         if view.is_manifest_writer() {
             let new = || ManifestWriter::new(&self.shared.board);
             let coverage = known.marker.coverage.as_ref();
-            known.manifest_writer.get_or_insert_with(new).step(&Poll {
+            let poll = Poll {
                 shared: &self.shared,
                 view,
                 location: &location,
                 last: &known.backup,
                 coverage: coverage.unwrap_or(&known.first_coverage),
-            });
+            };
+            let writer = known.manifest_writer.get_or_insert_with(new);
+            writer.step(&poll, context);
         }
         Ok(Next::Succeeded(self.poll_interval))
     }
 }
 
 impl Job for Watcher {
-    fn step(&mut self, _: &Context) -> Result<Next, Failure> {
+    fn step(&mut self, context: &Context) -> Result<Next, Failure> {
         let Some(view) = self.shared.host.view() else {
             self.known.status.suspend();
             return Ok(Next::Idle(POLL_INTERVAL_MIN));
@@ -95,7 +97,7 @@ impl Job for Watcher {
         }
         // The deadline is set first, because the poll may hang.
         self.known.report(&view);
-        let polled = self.poll(&view);
+        let polled = self.poll(&view, context);
         self.known.report(&view);
         if polled.is_err() {
             *self.shared.request.lock() = None;
