@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use ottla_broker::cluster::controller_handle::ControllerHandle as _;
 use ottla_controller::command::{ConfigAlteration, ConfigChange, ConfigOp, NodeChange, TopicRef};
-use ottla_controller::raft::Recovery;
 use ottla_controller::record::{ConfigResource, NodeState};
 use ottla_controller::{Command, MetadataImage};
 use ottla_protocol::types::BrokerId;
@@ -347,14 +346,7 @@ impl Operations {
             world.machines[at].kept_down = Arc::downgrade(&stays_down);
             world.crash(at, Crash::Process);
         }
-        let machine = &world.machines[survivor];
-        let recovered = Recovery::plan(&machine.disk, machine.id)
-            .and_then(|recovery| recovery.execute(Arc::new(machine.disk.clone())));
-        recovered.map_err(|error| Violation::Answer {
-            what: format!("the recovery failed: {error}"),
-        })?;
-        world.crash(survivor, Crash::PowerLossOfAllUnsynced);
-        world.start(survivor);
+        world.recover_quorum_on(survivor)?;
         world.run_until("recovered node", |world| {
             world.machines[survivor].up().is_some()
         })?;

@@ -10,6 +10,7 @@ use ottla_broker::cluster::controller_driver::ControllerQueue;
 use ottla_broker::cluster::controller_handle::ControllerHandle as _;
 use ottla_controller::Command;
 use ottla_controller::command::{ConfigAlteration, ConfigChange, ConfigOp, Reassignment};
+use ottla_controller::raft::Recovery;
 use ottla_controller::record::ConfigResource;
 use ottla_protocol::types::BrokerId;
 use ottla_storage::disk::memory::{Crash, MemoryDisk};
@@ -20,6 +21,7 @@ use rand::seq::{IndexedRandom as _, SliceRandom as _};
 
 use super::faults::fault_interval;
 use super::{Defect, World};
+use crate::model::Violation;
 
 /// How often each kind of operator action occurs: once in that many steps on average, or never if
 /// the value is 0.
@@ -90,23 +92,41 @@ impl World {
     /// Fills a machine's disks. With `leaves_space` some space stays free, but less than the
     /// threshold at which records are rejected.
     pub(super) fn fill_disk(&mut self, at: usize, leaves_space: bool, lasts: Duration) {
-        let machine = &mut self.machines[at];
-        machine.full_until = Some(self.clock.elapsed() + lasts);
-        for disk in machine.disks() {
-            disk.set_capacity_bytes(Some(u64::MAX));
-            let used = u64::MAX - disk.free_bytes().expect("the disk works");
-            let left = if leaves_space {
-                super::REJECT_BYTES / 2
-            } else {
-                0
-            };
-            disk.set_capacity_bytes(Some(used + left));
-        }
+        let free_bytes = if leaves_space {
+            super::REJECT_BYTES / 2
+        } else {
+            0
+        };
+        self.limit_disk(at, free_bytes, lasts);
         self.summary.full_disks += 1;
         self.note(format!(
             "broker {}: full for {lasts:?}, {leaves_space}",
             at + 1
         ));
+    }
+
+    /// Leaves only `free_bytes` on each of a machine's disks.
+    pub(super) fn limit_disk(&mut self, at: usize, free_bytes: u64, lasts: Duration) {
+        let machine = &mut self.machines[at];
+        machine.full_until = Some(self.clock.elapsed() + lasts);
+        for disk in machine.disks() {
+            disk.set_capacity_bytes(Some(u64::MAX));
+            let used = u64::MAX - disk.free_bytes().expect("the disk works");
+            disk.set_capacity_bytes(Some(used + free_bytes));
+        }
+    }
+
+    /// Makes a node that is down the only voter, and starts it.
+    pub(super) fn recover_quorum_on(&mut self, survivor: usize) -> Result<(), Violation> {
+        let machine = &self.machines[survivor];
+        let recovered = Recovery::plan(&machine.disk, machine.id)
+            .and_then(|recovery| recovery.execute(Arc::new(machine.disk.clone())));
+        recovered.map_err(|error| Violation::Answer {
+            what: format!("the recovery failed: {error}"),
+        })?;
+        self.crash(survivor, Crash::PowerLossOfAllUnsynced);
+        self.start(survivor);
+        Ok(())
     }
 
     pub(super) fn hang_disk(&mut self, at: usize, lasts: Duration) {
