@@ -1,5 +1,5 @@
 //! The optional services of a node that a broker calls. The server passes them to the broker's
-//! constructor; the simulator and unit tests have none.
+//! constructor; unit tests and most simulations have none.
 
 pub mod links;
 pub mod schemas;

@@ -244,6 +244,16 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "testing/sim",
         &[
+            "ottla-platform",
+            "ottla-service",
+            "ottla-client",
+            "ottla-admin",
+            "ottla-archive",
+            "ottla-link",
+            "ottla-schema",
+            "ottla-rows",
+            "ottla-table",
+            "ottla-host",
             "ottla-tier",
             "ottla-state",
             "ottla-protocol",
@@ -481,6 +491,12 @@ pub(crate) const NAMES: &[NameRule] = &[
         reason: "online commands speak the protocol, offline ones open the storage",
     },
     NameRule {
+        word: "ottla_",
+        below: &["testing/sim/src/cluster/copies/oracle"],
+        home: &[],
+        reason: "the oracle shares no code with the product",
+    },
+    NameRule {
         word: "tokio",
         below: LOGIC,
         home: EDGES,
@@ -518,13 +534,14 @@ pub(crate) const NAMES: &[NameRule] = &[
     },
 ];
 
-/// Whether `line` contains `word` on its own, rather than as the end of a longer path.
+/// Whether `line` contains `word` on its own, rather than as the end of a longer path. A `word`
+/// that ends with an underscore is a prefix.
 pub(crate) fn names(line: &str, word: &str) -> bool {
     let is_word = |c: char| c.is_alphanumeric() || c == '_';
     line.match_indices(word).any(|(at, _)| {
         let before = line[..at].chars().next_back();
         let after = line[at + word.len()..].chars().next();
-        let ends_in_word = word.ends_with(is_word);
+        let ends_in_word = word.ends_with(char::is_alphanumeric);
         let joined_before = before.is_some_and(|c| is_word(c) || c == ':');
         let joined_after = ends_in_word && after.is_some_and(is_word);
         !joined_before && !joined_after

@@ -21,7 +21,7 @@ use rand::seq::SliceRandom as _;
 use rand::{RngCore as _, SeedableRng as _};
 
 use crate::clock::SimClock;
-pub(crate) use sockets::{Endpoint, Sockets};
+pub(crate) use sockets::{Endpoint, Routes, Sockets};
 
 /// A thread that runs for this long in real time waits for something that is not simulated.
 const TURN_MAX: Duration = Duration::from_secs(300);
@@ -51,7 +51,10 @@ struct State {
 }
 
 /// A process with blocking threads. Dropping it kills them.
-pub(crate) struct Process(Arc<ProcessState>);
+pub(crate) struct Process {
+    /// The simulator's own thread, while it acts for this process.
+    main: Arc<Thread>,
+}
 
 struct ProcessState {
     /// The machine's name, from which the process's connections come.
@@ -83,20 +86,21 @@ impl Wake for Woken {
 
 impl Scheduler {
     pub(crate) fn process(&self, host: &str, clock: &Arc<SimClock>, seed: u64) -> Process {
-        Process(Arc::new(ProcessState {
+        let state = Arc::new(ProcessState {
             host: host.to_owned(),
             clock: Arc::clone(clock),
             rng: Mutex::new(StdRng::seed_from_u64(seed)),
             is_frozen: AtomicBool::new(false),
             is_killed: AtomicBool::new(false),
-        }))
+        });
+        let main = Thread::new(None, "main", &state, Arc::downgrade(&self.0));
+        Process { main }
     }
 
-    /// Makes the simulator's thread act for `process`, so that it can start that process's threads.
-    /// It must not wait meanwhile.
-    pub(crate) fn enter(&self, process: &Process) -> Entered {
-        let shared = Arc::downgrade(&self.0);
-        ottla_platform::enter(Thread::new(None, "main", &process.0, shared))
+    /// Returns the names of the threads that have not ended, each followed by its host.
+    pub(crate) fn thread_names(&self) -> Vec<String> {
+        let state = self.0.state.lock();
+        state.threads.values().map(|it| it.name.clone()).collect()
     }
 
     pub(crate) fn sockets(&self) -> &Sockets {
@@ -154,15 +158,22 @@ impl Drop for Scheduler {
 }
 
 impl Process {
+    /// Makes the simulator's thread act for this process, so that it can start the process's
+    /// threads. It must not wait meanwhile.
+    pub(crate) fn enter(&self) -> Entered {
+        let main: Arc<Thread> = Arc::clone(&self.main);
+        ottla_platform::enter(main)
+    }
+
     /// The threads of a frozen process get no turns.
     pub(crate) fn set_frozen(&self, is_frozen: bool) {
-        self.0.is_frozen.store(is_frozen, SeqCst);
+        self.main.process.is_frozen.store(is_frozen, SeqCst);
     }
 }
 
 impl Drop for Process {
     fn drop(&mut self) {
-        self.0.is_killed.store(true, SeqCst);
+        self.main.process.is_killed.store(true, SeqCst);
     }
 }
 
@@ -298,7 +309,7 @@ mod tests {
             let work = &work;
             scope(|scope| (0..3).for_each(|number| drop(scope.spawn(move || work(number)))));
         };
-        let entered = scheduler.enter(&process);
+        let entered = process.enter();
         spawn("parent", work_on_three).unwrap();
         drop(entered);
         let mut rng = StdRng::seed_from_u64(seed);
@@ -323,7 +334,7 @@ mod tests {
         let process = scheduler.process("host", &clock, 0);
         let resource = Arc::new(());
         let held = Arc::clone(&resource);
-        let entered = scheduler.enter(&process);
+        let entered = process.enter();
         let hold_forever = move || {
             let _held = held;
             scope(|scope| scope.spawn(|| sleep(Duration::MAX)).join());

@@ -13,6 +13,7 @@
 pub mod bank;
 mod checks;
 mod clients;
+pub mod copies;
 mod defects;
 mod failovers;
 mod faults;
@@ -485,6 +486,24 @@ impl World {
         self.summary.steps += 1;
         let passed = [1, 2, 5, 10][self.rng.random_range(0..4)];
         self.clock.advance(Duration::from_millis(passed));
+        self.run_brokers()?;
+        self.note_metadata()?;
+        self.check_leases()?;
+        self.check_isrs()?;
+        self.read_abandoned_connections();
+        for at in 0..self.clients.len() {
+            // Run transactional clients more often: a transaction takes many sequential round
+            // trips.
+            let is_busy = matches!(self.clients[at].role, Role::Transactor(_));
+            if self.rng.random_ratio(1, if is_busy { 2 } else { 8 }) {
+                self.step_client(at)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets the brokers exchange their messages and do their due work.
+    fn run_brokers(&mut self) -> Result<(), Violation> {
         self.deliver_messages();
         self.deliver_greetings();
         let mut order: Vec<usize> = (0..self.machines.len()).collect();
@@ -503,18 +522,6 @@ impl World {
         }
         self.watch_founder()?;
         self.greet();
-        self.note_metadata()?;
-        self.check_leases()?;
-        self.check_isrs()?;
-        self.read_abandoned_connections();
-        for at in 0..self.clients.len() {
-            // Run transactional clients more often: a transaction takes many sequential round
-            // trips.
-            let is_busy = matches!(self.clients[at].role, Role::Transactor(_));
-            if self.rng.random_ratio(1, if is_busy { 2 } else { 8 }) {
-                self.step_client(at)?;
-            }
-        }
         Ok(())
     }
 

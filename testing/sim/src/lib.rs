@@ -4,8 +4,9 @@
 //! It runs the broker's real cores (request handling, log, controller, fetch sessions, purgatory)
 //! and feeds them time, bytes and disk faults in an order that one random number generator decides.
 //! [`model`] is the oracle; groups have a separate one. Logic that cannot run here belongs in a
-//! core instead of the I/O layer. Threads, tokio and sockets are deliberately absent
-//! (`server/tests/` tests that layer).
+//! core instead of the I/O layer. Tokio and real sockets are deliberately absent (`server/tests/`
+//! tests that layer). Code that blocks runs on threads of which only one runs at a time
+//! (`blocking.rs`).
 //!
 //! [`cluster`] and [`cluster::single`] list the faults that they inject. Bit rot is not simulated.
 

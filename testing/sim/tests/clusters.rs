@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_sim::cluster::states::{self, Counts};
-use ottla_sim::cluster::{self, Defect, Summary, bank, queue, tier};
+use ottla_sim::cluster::{self, Defect, Summary, bank, copies, queue, tier};
 
 /// The number of seeds in the long tier. The coverage thresholds are stated for this number.
 const SEEDS: u64 = 145;
@@ -428,5 +428,88 @@ fn each_check_of_a_tier_fails_when_its_rule_is_broken_on_purpose() {
 #[test]
 fn a_seed_with_a_tier_repeats_exactly() {
     let run = || tier::run(1, None).unwrap();
+    assert_eq!(run(), run());
+}
+
+#[test]
+fn every_copy_has_each_committed_record_or_reports_its_loss() {
+    let met = Mutex::new(Counts::new());
+    let seeds = quick_or_long(8, 64);
+    in_parallel(seeds, |seed| {
+        let ran = copies::run(seed, None);
+        for (what, count) in ran.unwrap_or_else(|failure| panic!("seed {seed}: {failure}")) {
+            *met.lock().unwrap().entry(what).or_default() += count;
+        }
+    });
+    let met = met.into_inner().unwrap();
+    // The least counts for every eight seeds.
+    let wanted = [
+        ("records acknowledged", 2_000),
+        ("transactions committed", 20),
+        ("transactions aborted", 10),
+        ("records read from logs in the east", 1_000),
+        ("records read from logs in the west", 300),
+        ("records read from restores", 3_000),
+        ("rows read from log tables", 500),
+        ("rows read from state tables", 10),
+        ("indexes of tiers written", 20),
+        ("backups restored", 20),
+        ("backups by command", 2),
+        ("objects pruned", 20),
+        ("archives verified", 4),
+        ("tables verified", 8),
+        ("pauses of the link", 1),
+        ("promotions", 2),
+        ("failbacks", 2),
+        ("trims", 1),
+        ("undeletions", 1),
+        ("changed settings", 1),
+        ("brokers with other settings", 1),
+        ("unclean elections", 1),
+        ("quorum recoveries", 1),
+        ("low disks", 1),
+        ("long outages of the stores", 1),
+        ("unmounted stores", 1),
+        ("broker crashes", 4),
+        ("records that a copy has missed", 1),
+        ("losses acknowledged", 1),
+    ];
+    let is_rare = |(what, least): &&(&str, u64)| met.get(what) < Some(&(least * seeds / 8));
+    let rare = Vec::from_iter(wanted.iter().filter(is_rare));
+    assert!(rare.is_empty(), "too seldom: {rare:?} in {met:#?}");
+}
+
+#[test]
+fn each_check_of_copies_fails_when_its_rule_is_broken_on_purpose() {
+    in_parallel(Defect::FOR_COPIES.len() as u64, |number| {
+        let defect = Defect::FOR_COPIES[number as usize];
+        let expected = match defect {
+            Defect::HoldsIgnoreTruncations => "of probes in east lacks a record",
+            Defect::LinksDeleteWithoutWaiting => "that its hold did not keep",
+            Defect::BackupsAreNotConfirmed | Defect::TruncationsAreForgotten => "the backup at",
+            Defect::HealthOmitsLosses => "that health does not report",
+            Defect::TablesForgetLosses => "without saying so",
+            Defect::VerifyOverlooksLosses => "verify says Sound",
+            Defect::CopiesListNoAborts => "shows an aborted record",
+            Defect::HoldsAreNeverReleased => "a hold leaks",
+            Defect::HealthNeverRecovers => "still reports",
+            Defect::ThreadsAreNotEnded => "the end of all temporary threads",
+            Defect::ObjectsAreNotDeleted => "leaks in east",
+            _ => "does not restore",
+        };
+        let found = (0..6).find(|seed| {
+            let ran = copies::run(*seed, Some(defect));
+            ran.is_err_and(|failure| failure.violation.to_string().contains(expected))
+        });
+        let seed = found.unwrap_or_else(|| panic!("not noticed: {defect:?}"));
+        if let Err(failure) = copies::run_without(seed, defect) {
+            panic!("seed {seed} also fails without {defect:?}: {failure}");
+        }
+    });
+}
+
+#[test]
+fn a_seed_with_copies_repeats_exactly() {
+    let run = || copies::run(2, None).unwrap_or_else(|failure| panic!("{failure}"));
     assert_eq!(run(), run());
 }

@@ -2,6 +2,7 @@
 //! and a summary. `sim cluster SEED [COUNT] [DEFECT]` simulates several brokers, optionally with an
 //! injected defect. `sim state` and `sim bank` also run state queries against the cluster,
 //! `sim queue` runs a share group on it, and `sim tier` gives it tiered topics and an object store.
+//! `sim copies` runs two clusters with backups, a tier, a link and tables.
 
 use std::panic::catch_unwind;
 use std::process::ExitCode;
@@ -11,7 +12,7 @@ use ottla_sim::cluster::states::{self, Counts};
 use ottla_sim::cluster::{self, Defect};
 
 const USAGE: &str = "usage: sim [SEED] [COUNT]
-       sim cluster|state|bank|queue|tier|operations [SEED] [COUNT] [DEFECT]";
+       sim cluster|state|bank|queue|tier|copies|operations [SEED] [COUNT] [DEFECT]";
 
 #[allow(clippy::disallowed_methods)] // measures the real duration of the run
 fn main() -> ExitCode {
@@ -22,6 +23,7 @@ fn main() -> ExitCode {
         Some("bank") => (of_banks, &Defect::FOR_BANK),
         Some("queue") => (of_queues, &Defect::FOR_QUEUE),
         Some("tier") => (of_tiers, &Defect::FOR_TIER),
+        Some("copies") => (of_copies, &Defect::FOR_COPIES),
         Some("operations") => (of_operations, &[]),
         _ => (of_one, &[]),
     };
@@ -109,6 +111,11 @@ fn of_queues(seed: u64, defect: Option<Defect>) -> Ran {
 
 fn of_tiers(seed: u64, defect: Option<Defect>) -> Ran {
     let ran = cluster::tier::run(seed, defect).map_err(|failure| failure.to_string())?;
+    Ok((ran.clone(), format!("{ran:#?}")))
+}
+
+fn of_copies(seed: u64, defect: Option<Defect>) -> Ran {
+    let ran = cluster::copies::run(seed, defect).map_err(|failure| failure.to_string())?;
     Ok((ran.clone(), format!("{ran:#?}")))
 }
 

@@ -1,24 +1,37 @@
 //! The connections of blocking threads to simulated brokers.
 
+use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf as _, BufMut as _, BytesMut};
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use ottla_broker::broker::Broker;
 use ottla_config::ListenerName;
 use ottla_platform::{Signal, SimulatedSocket};
 use parking_lot::Mutex;
 
+use super::Process;
 use crate::link::Link;
 
 /// What a host finds at an address.
 pub(crate) enum Endpoint<'a> {
-    Broker(&'a Arc<Broker>),
+    /// A broker, and the process in which it handles requests.
+    Broker(&'a Arc<Broker>, &'a Process),
     /// No process listens, so connections are refused or reset.
     Down,
     /// The network is cut or the process is frozen, so nothing is answered.
     Silent,
+}
+
+/// The network as the simulation has arranged it. All frames begin with their length.
+pub(crate) trait Routes {
+    /// Returns what the host `from` finds at the address `to`.
+    fn endpoint(&self, from: &str, to: &str) -> Endpoint<'_>;
+    /// Returns the frame that arrives when `request` is sent.
+    fn carry_request(&self, request: Bytes) -> Bytes;
+    /// Returns the frame that arrives when `response` is sent for `request`.
+    fn carry_response(&self, request: &Bytes, response: Bytes) -> Bytes;
 }
 
 #[derive(Default)]
@@ -30,6 +43,8 @@ struct Connection {
     pipe: Arc<Pipe>,
     /// The broker that accepted the connection, and its end of it.
     accepted: Option<(Arc<Broker>, Link)>,
+    /// The requests that have no response yet. A connection without any is not polled.
+    awaited: VecDeque<Bytes>,
 }
 
 #[derive(Default)]
@@ -67,6 +82,7 @@ impl Sockets {
             to: to.to_owned(),
             pipe: Arc::clone(&socket.pipe),
             accepted: None,
+            awaited: VecDeque::new(),
         });
         socket.wait(|buffers| match buffers {
             Buffers {
@@ -80,11 +96,10 @@ impl Sockets {
         Ok(Box::new(socket))
     }
 
-    /// Moves the bytes of all connections. `endpoint` says what a host finds at an address.
-    pub(crate) fn deliver<'a>(&self, mut endpoint: impl FnMut(&str, &str) -> Endpoint<'a>) {
+    /// Moves the bytes of all connections.
+    pub(crate) fn deliver(&self, routes: &dyn Routes) {
         self.0.lock().retain_mut(|connection| {
-            let endpoint = endpoint(&connection.from, &connection.to);
-            let is_open = connection.deliver(&endpoint);
+            let is_open = connection.deliver(routes);
             if !is_open {
                 connection.pipe.buffers.lock().is_closed = true;
                 connection.pipe.changed.notify();
@@ -97,10 +112,10 @@ impl Sockets {
 impl Connection {
     /// Returns whether the connection is still open. A request that the client sent before it gave
     /// up still reaches the broker, however late.
-    fn deliver(&mut self, endpoint: &Endpoint<'_>) -> bool {
+    fn deliver(&mut self, routes: &dyn Routes) -> bool {
         let mut buffers = self.pipe.buffers.lock();
-        let broker = match endpoint {
-            Endpoint::Broker(broker) => *broker,
+        let (broker, process) = match routes.endpoint(&self.from, &self.to) {
+            Endpoint::Broker(broker, process) => (broker, process),
             Endpoint::Down => return false,
             Endpoint::Silent => return !buffers.is_closed || self.accepted.is_some(),
         };
@@ -112,11 +127,23 @@ impl Connection {
             return false;
         }
         let mut has_changed = !std::mem::replace(&mut buffers.is_accepted, true);
-        link.send(&buffers.to_server.split().freeze());
-        let is_open = link.deliver(usize::MAX, broker.clock.now());
-        while let Some(frame) = link.receive() {
-            buffers.to_client.put_u32(frame.len() as u32);
-            buffers.to_client.put_slice(&frame);
+        while let Some(request) = take_frame(&mut buffers.to_server) {
+            let request = routes.carry_request(request);
+            link.send(&request);
+            self.awaited.push_back(request);
+        }
+        let mut is_open = true;
+        if !self.awaited.is_empty() {
+            let _entered = process.enter();
+            is_open = link.deliver(usize::MAX, broker.clock.now());
+        }
+        while let Some(body) = link.receive() {
+            let request = self.awaited.pop_front().unwrap_or_default();
+            let mut response = BytesMut::with_capacity(4 + body.len());
+            response.put_u32(body.len() as u32);
+            response.put_slice(&body);
+            let response = routes.carry_response(&request, response.freeze());
+            buffers.to_client.put_slice(&response);
             has_changed = true;
         }
         if has_changed {
@@ -124,6 +151,12 @@ impl Connection {
         }
         is_open && !buffers.is_closed
     }
+}
+
+/// Removes the first frame, if it is complete.
+fn take_frame(bytes: &mut BytesMut) -> Option<Bytes> {
+    let size_bytes = 4 + u32::from_be_bytes(*bytes.first_chunk::<4>()?) as usize;
+    (bytes.len() >= size_bytes).then(|| bytes.split_to(size_bytes).freeze())
 }
 
 impl Socket {

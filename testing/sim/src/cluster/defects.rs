@@ -11,6 +11,8 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch};
 use ottla_replica::assignments::assignment;
 use ottla_replica::partition::Assignment;
 use ottla_replica::trust::Trust;
+use ottla_store::fake::{Objects, apply};
+use ottla_store::{Operation, Request, Response};
 
 use super::machine::Machine;
 use super::network::Payload;
@@ -141,6 +143,28 @@ pub enum Defect {
     SegmentsAreNotReleased,
     /// The tier may use a hundred times its memory budget.
     TheBudgetIsIgnored,
+    /// After a truncation, the holds of the archive and of tables stay at their old end offsets.
+    HoldsIgnoreTruncations,
+    /// A link applies its source's log start offset without waiting for the copy's holds.
+    LinksDeleteWithoutWaiting,
+    /// A backup does not notice that the log was truncated while it was copied.
+    BackupsAreNotConfirmed,
+    /// The manifests do not record that a backup has found a log truncated.
+    TruncationsAreForgotten,
+    /// The brokers' health reports list no losses.
+    HealthOmitsLosses,
+    /// A log table does not store the offsets that it has missed.
+    TablesForgetLosses,
+    /// The verification of a table does not see the offsets that the table has missed.
+    VerifyOverlooksLosses,
+    /// A fetch from a copy lists no aborted transactions.
+    CopiesListNoAborts,
+    /// The brokers never learn how far the archive has come.
+    HoldsAreNeverReleased,
+    /// A broker reports a failure of its backups that has ended long ago.
+    HealthNeverRecovers,
+    /// A thread of a link outlives the link.
+    ThreadsAreNotEnded,
 }
 
 impl Defect {
@@ -208,6 +232,22 @@ impl Defect {
         Defect::RetentionEndsEarly,
         Defect::SegmentsAreNotReleased,
         Defect::TheBudgetIsIgnored,
+    ];
+    /// The defects that the [`super::copies`] simulation detects.
+    pub const FOR_COPIES: [Defect; 13] = [
+        Defect::HoldsIgnoreTruncations,
+        Defect::LinksDeleteWithoutWaiting,
+        Defect::BackupsAreNotConfirmed,
+        Defect::TruncationsAreForgotten,
+        Defect::HealthOmitsLosses,
+        Defect::TablesForgetLosses,
+        Defect::VerifyOverlooksLosses,
+        Defect::CopiesListNoAborts,
+        Defect::HoldsAreNeverReleased,
+        Defect::HealthNeverRecovers,
+        Defect::ThreadsAreNotEnded,
+        Defect::ObjectsAreNotDeleted,
+        Defect::DeletionsTakeTheNextObject,
     ];
 
     /// Whether the brokers behave like this below feature level 2. Such a defect is planted by
@@ -319,6 +359,25 @@ impl Defect {
             }
             _ => true,
         }
+    }
+}
+
+/// Does what an object store with this defect does with a request.
+pub(super) fn apply_to_store(
+    defect: Option<Defect>,
+    objects: &mut Objects,
+    request: &Request,
+) -> Response {
+    match (&request.operation, defect) {
+        (Operation::Delete, Some(Defect::ObjectsAreNotDeleted)) => Response::Done,
+        (Operation::Delete, Some(Defect::DeletionsTakeTheNextObject)) => {
+            let two = objects.range(request.path.clone()..).take(2);
+            for path in Vec::from_iter(two.map(|(path, _)| path.clone())) {
+                objects.remove(&path);
+            }
+            Response::Done
+        }
+        _ => apply(objects, request),
     }
 }
 

@@ -84,6 +84,14 @@ impl Plan {
         }
     }
 
+    /// Adapts the plan to topics whose acknowledged records may be on one disk only.
+    pub(super) fn without_new_disks(self) -> Plan {
+        Plan {
+            new_disks: 0,
+            ..self
+        }
+    }
+
     /// Adapts the plan to durability class `memory`, which loses nothing as long as one replica
     /// keeps its page cache. Unsynced data is therefore lost only in blackouts, which spare one
     /// machine.

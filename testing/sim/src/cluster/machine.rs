@@ -26,6 +26,7 @@ use rand::{Rng as _, SeedableRng as _};
 use uuid::Uuid;
 
 use super::Defect;
+use super::copies::host::{CopyHost, RunningCopies};
 use super::fetcher::SimFetcher;
 use super::network::{Network, Socket};
 use super::txn_sender::SimTxnSender;
@@ -50,6 +51,8 @@ pub(super) enum Process {
 
 /// A broker that is serving requests.
 pub(super) struct Up {
+    /// It is the first field, because a server stops its copies before its broker.
+    pub(super) copies: Option<RunningCopies>,
     pub(super) node: Node,
     pub(super) fetchers: BTreeMap<BrokerId, SimFetcher>,
     pub(super) txn_sender: SimTxnSender,
@@ -100,7 +103,10 @@ pub(super) struct Machine {
     /// The rows of the task table whose duties the world runs itself.
     pub(super) taken_over: &'static [&'static str],
     pub(super) services: Services,
-    config: Arc<Config>,
+    /// If it is present, each process runs the services that copy a log, instead of `services`.
+    pub(super) copy_host: Option<CopyHost>,
+    /// The configuration of the next process.
+    pub(super) config: Arc<Config>,
     cluster_id: Option<String>,
     /// Shared by all successive processes of this machine.
     pub(super) metrics: Arc<Metrics>,
@@ -131,6 +137,7 @@ impl Machine {
             ended_by: String::new(),
             taken_over: &[],
             services: Services::default(),
+            copy_host: None,
             config: Arc::new(config),
             cluster_id: None,
             metrics: Arc::default(),
@@ -408,15 +415,26 @@ impl Machine {
     ) -> Result<Up, String> {
         let clock = Arc::clone(&self.clock) as _;
         let event_queue = Arc::clone(registering.event_queue());
+        let host = self.copy_host.as_ref();
+        let mut copies = host.map(|host| host.prepare(&self.config, &self.clock, rng.random()));
+        let _entered = copies.as_ref().map(|it| it.process.enter());
         let seams = boot::Environment {
             clock,
             metrics: Arc::clone(&self.metrics),
             certificates: Arc::default(),
-            services: self.services.clone(),
+            services: match &copies {
+                Some(copies) => copies.services(),
+                None => self.services.clone(),
+            },
         };
         let (broker, driver) = registering.assemble(&self.config, dirs, seams, rng);
+        let node = Node::open(broker, driver, self.zeros_from_bytes, self.taken_over)?;
+        if let Some(copies) = &mut copies {
+            copies.start(&node.broker);
+        }
         Ok(Up {
-            node: Node::open(broker, driver, self.zeros_from_bytes, self.taken_over)?,
+            copies,
+            node,
             fetchers: BTreeMap::new(),
             txn_sender: SimTxnSender::default(),
             event_queue,
@@ -444,6 +462,7 @@ impl Up {
         rng: &mut StdRng,
         defect: Option<Defect>,
     ) -> Result<bool, String> {
+        let _entered = self.copies.as_ref().map(|it| it.process.enter());
         if defect == Some(Defect::BrokerIdsAreTrusted) {
             super::defects::trust_all(&self.node.broker);
         }

@@ -1,16 +1,17 @@
-//! The fake store of the tier's simulation, with the defects that can be planted in it.
+//! The fake store of the tier's simulation.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_protocol::types::TopicId;
-use ottla_store::fake::{Fake, Faults, Objects, apply};
-use ottla_store::{Marker, Operation, Request, Response, Store};
+use ottla_store::fake::{Fake, Faults};
+use ottla_store::{Marker, Store};
 use ottla_tier::store::Answer;
 
 use super::{ARCHIVE_ID, ARCHIVE_URL, Defect};
 use crate::clock::SimClock;
+use crate::cluster::defects::apply_to_store;
 
 /// The value of `ottla.tier.request.timeout.ms`. A request takes effect within twice this time.
 pub(super) const TIMEOUT_MS: u64 = 3_000;
@@ -24,7 +25,7 @@ pub(super) fn new(clock: &Arc<SimClock>, seed: u64, defect: Option<Defect>) -> F
     let marker = Marker::archive(ARCHIVE_ID).path();
     state.objects.insert(marker, Bytes::from_static(b"mark"));
     state.faults = no_faults();
-    state.apply = Box::new(move |objects, request| apply_with(defect, objects, request));
+    state.apply = Box::new(move |objects, request| apply_to_store(defect, objects, request));
     drop(state);
     fake
 }
@@ -33,20 +34,6 @@ pub(super) fn no_faults() -> Faults {
     Faults {
         delay_ms: 1..=10,
         ..Faults::default()
-    }
-}
-
-fn apply_with(defect: Option<Defect>, objects: &mut Objects, request: &Request) -> Response {
-    match (&request.operation, defect) {
-        (Operation::Delete, Some(Defect::ObjectsAreNotDeleted)) => Response::Done,
-        (Operation::Delete, Some(Defect::DeletionsTakeTheNextObject)) => {
-            let two = objects.range(request.path.clone()..).take(2);
-            for path in Vec::from_iter(two.map(|(path, _)| path.clone())) {
-                objects.remove(&path);
-            }
-            Response::Done
-        }
-        _ => apply(objects, request),
     }
 }
 

@@ -1,0 +1,56 @@
+//! What no run does, and why. When a reason no longer holds, remove its rule from [`restrict`], or
+//! add the action to the operator.
+//!
+//! The product has known defects in these cases:
+//!
+//! - Two clusters with the same id write one archive, as after a restart with empty disks or a
+//!   clone of the disks. Here each cluster keeps its metadata and has stores of its own.
+//! - A store loses an object, or an archive is moved. Here the stores only fail, hang and vanish.
+//! - A tier without backups is restored. Here only backups are restored.
+//! - A failback deletes the history, the tier and the settings that the standby lacks. Here no copy
+//!   has a shorter retention than its source, and the deleted topic's archive and table need not
+//!   have its last records.
+//! - A truncated topic without a tier gets backups again only in a new archive. Here it stays
+//!   stopped, and `ottla.archive.id` is never reset.
+//! - A topic is undeleted after another one has had its name. Here no deleted name is used again.
+//! - A copy's own retention is lost when its source's retention changes; see [`restrict`].
+//! - An archive keeps the deleted keys and all objects of a compacted topic. Here that is no leak.
+//! - The first records of a copy, and the last records of a purged topic, may be missed without a
+//!   report. Here the faults begin when every copy has records, and only the final cleanup purges.
+//!
+//! The oracle could not tell which records are due in these cases:
+//!
+//! - Clocks jump by an hour, which moves retention and the times of backups.
+//! - An unclean election loses a transaction marker. Here a topic that allows such elections has no
+//!   transactions, and none is open during a recovery of the quorum.
+//! - The operator's commands are lost in a recovery of the quorum. Here they end before it.
+//! - The cases of [`restrict`].
+//!
+//! The simulator cannot run these:
+//!
+//! - A state query reads the archive, which would block the simulator's own thread. Here the
+//!   brokers answer state queries as if they had no archive.
+//! - The brokers look for a tombstone's key in other partitions. Here a key stays in its partition.
+//! - Tables have schemas or a catalog, or brokers run below feature level 2.
+
+use super::scenario::Scenario;
+
+/// Removes the features that a run must not combine with its others.
+pub(super) fn restrict(scenario: &mut Scenario) {
+    if scenario.topics.iter().any(|topic| topic.copy_keeps_all) {
+        scenario.changes_retention = false;
+    }
+    // A request that arrives late would change a topic that has another role by then.
+    if scenario.failover.is_some() {
+        scenario.has_deletions = false;
+        scenario.pauses_tables = false;
+    }
+    // A low disk purges a deleted topic.
+    if scenario.has_deletions {
+        scenario.has_low_disks = false;
+    }
+    // The only disk that has a record could be lost without an election.
+    if scenario.overthrow.is_some() {
+        scenario.loses_disks = false;
+    }
+}

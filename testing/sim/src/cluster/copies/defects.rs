@@ -1,0 +1,298 @@
+//! Plants defects in the copies from outside: in requests, responses, objects and the progress that
+//! the services report. Each defect runs in a scenario that has only what shows it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use ottla_archive::format::Manifest;
+use ottla_protocol::api::request_is_flexible;
+use ottla_protocol::messages::{self as api, Request as _};
+use ottla_protocol::mirror::Order;
+use ottla_protocol::private_tags::{ORDERS_TAG, REPORT_TAG};
+use ottla_protocol::types::Offset;
+use ottla_protocol::wire::Reader;
+use ottla_service::{CopyKind, Failure, FailureKind, Reporter};
+use ottla_store::fake::{Objects, apply};
+use ottla_store::{Operation, Request, Response};
+use serde_json::Value;
+
+use super::oracle::{Side, TableKind, Topic};
+use super::scenario::{Overthrow, RETENTION_MS, Scenario, expiring_topic, unclean_topic};
+use super::site::Site;
+use crate::cluster::Defect;
+use crate::cluster::defects::apply_to_store;
+use crate::cluster::machine::Machine;
+
+/// The client id of the backup that meets an unclean election.
+pub(super) const SLOW_BACKUP: &str = "slow-backup";
+
+pub(super) fn scenario_for(defect: Defect) -> Scenario {
+    let mut topic = expiring_topic();
+    let mut scenario = Scenario {
+        is_archived: true,
+        ..Scenario::default()
+    };
+    match defect {
+        Defect::HoldsIgnoreTruncations => {
+            topic = Topic {
+                retention_ms: Some(RETENTION_MS),
+                table: Some(TableKind::Log),
+                ..unclean_topic()
+            };
+            scenario.overthrow = Some(Overthrow::default());
+        }
+        Defect::BackupsAreNotConfirmed | Defect::TruncationsAreForgotten => {
+            topic = unclean_topic();
+            scenario.overthrow = Some(Overthrow {
+                meets_backup: defect == Defect::BackupsAreNotConfirmed,
+                is_reversed: defect == Defect::TruncationsAreForgotten,
+            });
+        }
+        Defect::LinksDeleteWithoutWaiting => {
+            topic.is_linked = true;
+            topic.table = Some(TableKind::Log);
+            scenario.long_outage = Some(Side::West);
+        }
+        Defect::HealthOmitsLosses | Defect::TablesForgetLosses | Defect::VerifyOverlooksLosses => {
+            topic.table = Some(TableKind::Log);
+            scenario.has_trims = true;
+        }
+        Defect::CopiesListNoAborts => scenario.has_transactions = true,
+        Defect::DeletionsTakeTheNextObject => scenario.has_prunes = true,
+        _ => {}
+    }
+    scenario.topics.push(topic);
+    scenario
+}
+
+/// The defects that act on the brokers of the east.
+pub(super) struct Planted {
+    defect: Option<Defect>,
+    /// The highest offsets up to which any broker has released the unclean topic.
+    archived_to: Offset,
+    committed_to: Offset,
+    /// It keeps a failure on a broker's board.
+    reporter: Option<Reporter>,
+}
+
+impl Planted {
+    pub(super) fn new(defect: Option<Defect>) -> Planted {
+        Planted {
+            defect,
+            archived_to: Offset::ZERO,
+            committed_to: Offset::ZERO,
+            reporter: None,
+        }
+    }
+
+    /// Plants the defects that need only one action.
+    pub(super) fn plant(&mut self, east: &Site) {
+        let Some(up) = east.world.machines.iter().find_map(Machine::up) else {
+            return;
+        };
+        let _entered = up.copies.as_ref().map(|it| it.process.enter());
+        if self.defect == Some(Defect::HealthNeverRecovers) {
+            let board = &up.node.broker.copies;
+            let reporter = board.reporter(CopyKind::Backup, "writing backups", "");
+            let failure = Failure {
+                kind: FailureKind::Permanent,
+                id: "store_failed",
+                cause: "the store was down".to_owned(),
+                hint: None,
+            };
+            reporter.failed(failure, ottla_platform::now());
+            self.reporter.get_or_insert(reporter);
+        } else if self.defect == Some(Defect::ThreadsAreNotEnded) {
+            let sleep = || ottla_platform::sleep(Duration::MAX);
+            ottla_platform::spawn("link-copier", sleep).expect("a thread can be started");
+        }
+    }
+
+    /// Overwrites the progress that the services have reported, before the brokers use it.
+    pub(super) fn step(&mut self, east: &Site) {
+        let brokers = east.world.machines.iter().filter_map(Machine::broker);
+        if self.defect == Some(Defect::HoldsAreNeverReleased) {
+            for broker in brokers {
+                broker.replicas.hold.release(std::iter::empty());
+            }
+        } else if self.defect == Some(Defect::HoldsIgnoreTruncations) {
+            for broker in brokers {
+                let replicas = &broker.replicas;
+                if let Some(replica) = replicas.partitions.get(unclean_topic().name, 0)
+                    && let Ok(guards) = replica.guards()
+                    && let Ok(marks) = replica.marks()
+                {
+                    let id = replica.topic_id;
+                    let archived = replicas.hold.archived_end((id, 0));
+                    self.archived_to = self.archived_to.max(archived.unwrap_or_default());
+                    self.committed_to = self.committed_to.max(guards.table.unwrap_or_default());
+                    // The present epoch makes the old offsets count for the present log.
+                    let epoch = marks.leader_epoch;
+                    let ends = vec![(self.archived_to, Some(epoch))];
+                    let hold = &replicas.hold;
+                    hold.release(std::iter::once((id, broker.clock.wall_ms(), ends)));
+                    hold.release_table(id, vec![(self.committed_to, epoch)]);
+                }
+            }
+        }
+    }
+}
+
+pub(super) fn apply_to_archive(
+    defect: Option<Defect>,
+    objects: &mut Objects,
+    request: &Request,
+) -> Response {
+    let response = apply_to_store(defect, objects, request);
+    if defect == Some(Defect::TruncationsAreForgotten)
+        && request.path.starts_with("manifests/")
+        && matches!(request.operation, Operation::Put(_))
+        && let Some(json) = objects.get_mut(&request.path)
+    {
+        *json = without_truncations(json).expect("the manifest is intact");
+    }
+    response
+}
+
+fn without_truncations(json: &[u8]) -> Option<Bytes> {
+    let file: Value = serde_json::from_slice(json).ok()?;
+    let cluster_id = file["cluster_id"].as_str()?;
+    let time_ms = file["manifest"]["time_ms"].as_i64()?;
+    let mut manifest = Manifest::decode(json, cluster_id, time_ms).ok()?;
+    manifest.diverged.clear();
+    manifest.encode(cluster_id).ok().map(Bytes::from)
+}
+
+pub(super) fn apply_to_tables(
+    defect: Option<Defect>,
+    objects: &mut Objects,
+    request: &Request,
+) -> Response {
+    let response = apply(objects, request);
+    if defect == Some(Defect::TablesForgetLosses)
+        && matches!(request.operation, Operation::Create(_))
+        && let Some(json) = objects.get_mut(&request.path)
+    {
+        forget_losses(json);
+    }
+    response
+}
+
+/// Empties the list of missed offsets, if the object is the metadata of a table.
+pub(super) fn forget_losses(object: &mut Bytes) {
+    let rewritten = std::str::from_utf8(object).ok().and_then(|text| {
+        let (before, rest) = text.split_once("\"ottla.missing\"")?;
+        let (_, after) = rest.split_once("]\"")?;
+        Some(format!("{before}\"ottla.missing\":\"[]\"{after}"))
+    });
+    if let Some(rewritten) = rewritten {
+        *object = Bytes::from(rewritten);
+    }
+}
+
+/// The header of a request.
+struct Header {
+    key: i16,
+    version: i16,
+    correlation_id: i32,
+    client_id: String,
+    /// The position of the body in the frame.
+    body_at: usize,
+}
+
+fn header_of(frame: &[u8]) -> Option<Header> {
+    let mut reader = Reader::new(frame);
+    let _size_bytes = reader.i32().ok()?;
+    let key = reader.i16().ok()?;
+    let version = reader.i16().ok()?;
+    let correlation_id = reader.i32().ok()?;
+    let length = usize::try_from(reader.i16().ok()?).ok()?;
+    let client_id = String::from_utf8_lossy(reader.take(length).ok()?).into_owned();
+    if request_is_flexible(key, version) {
+        reader.skip_tagged_fields().ok()?;
+    }
+    Some(Header {
+        key,
+        version,
+        correlation_id,
+        client_id,
+        body_at: reader.position(),
+    })
+}
+
+/// Returns the frame that replaces a request, if the defect changes it.
+pub(super) fn rewrite_request(defect: Defect, frame: &Bytes) -> Option<Bytes> {
+    let header = header_of(frame)?;
+    if defect != Defect::LinksDeleteWithoutWaiting || header.key != api::ProduceRequest::KEY {
+        return None;
+    }
+    let body = frame.slice(header.body_at..);
+    let mut request: api::ProduceRequest = api::decode_request(body, header.version).ok()?;
+    let tags = &mut request.unknown_tagged_fields;
+    let orders = tags.remove(&(ORDERS_TAG as i32))?;
+    let mut reader = Reader::new(&orders);
+    let mut rewritten = BytesMut::new();
+    while reader.remaining() > 0 {
+        let mut order = Order::read(&mut reader)?;
+        // An order without records only moves the log start offset. After a gap that never waits.
+        if let Order::Append(placement) = &mut order {
+            placement.is_lost |= placement.from == placement.end;
+        }
+        order.put(&mut rewritten);
+    }
+    tags.insert(ORDERS_TAG as i32, rewritten.freeze());
+    let client_id = &header.client_id;
+    api::encode_request(header.correlation_id, client_id, header.version, &request).ok()
+}
+
+/// Returns the frame that replaces a response, if the defect changes it.
+pub(super) fn rewrite_response(defect: Defect, request: &Bytes, frame: &Bytes) -> Option<Bytes> {
+    let header = header_of(request)?;
+    match defect {
+        // The backup sees no election, so it has no reason to ask the new leader.
+        Defect::BackupsAreNotConfirmed if header.client_id == SLOW_BACKUP => {
+            edit(&header, frame, |response: &mut api::MetadataResponse| {
+                for topic in &mut response.topics {
+                    for partition in &mut topic.partitions {
+                        partition.leader_epoch = 0;
+                    }
+                }
+            })
+        }
+        Defect::CopiesListNoAborts => edit(&header, frame, |response: &mut api::FetchResponse| {
+            for topic in &mut response.responses {
+                for partition in &mut topic.partitions {
+                    partition.aborted_transactions = None;
+                }
+            }
+        }),
+        Defect::HealthOmitsLosses => edit(
+            &header,
+            frame,
+            |response: &mut api::DescribeClusterResponse| {
+                if let Some(json) = response.unknown_tagged_fields.get_mut(&REPORT_TAG)
+                    && let Ok(mut report) = serde_json::from_slice::<BTreeMap<String, Value>>(json)
+                {
+                    report.remove("losses");
+                    *json = Bytes::from(serde_json::to_vec(&report).expect("it was JSON"));
+                }
+            },
+        ),
+        _ => None,
+    }
+}
+
+/// Changes a response, if it has the type `R`.
+fn edit<R: api::Response>(
+    header: &Header,
+    frame: &Bytes,
+    change: impl FnOnce(&mut R),
+) -> Option<Bytes> {
+    if header.key != R::KEY {
+        return None;
+    }
+    let (_, mut response) = api::decode_response::<R>(frame.slice(4..), header.version).ok()?;
+    change(&mut response);
+    api::encode_response(header.correlation_id, header.version, &response).ok()
+}

@@ -1,0 +1,239 @@
+//! The checks after the faults: every copy becomes complete, every backup restores, health says
+//! what is true, and nothing leaks when the topics and links are deleted.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use ottla_client::cluster::Cluster;
+use ottla_client::error::Reason;
+use ottla_client::topics;
+use ottla_platform::sleep;
+
+use super::Operator;
+use super::reads::fetch_all;
+use super::restores::topic_names;
+use crate::cluster::copies::oracle::{
+    Archive, Content, CopyKind, Finding, Health, Oracle, Reading, Side, Topic, Verdict,
+};
+use crate::cluster::copies::shared::STORE_TIMEOUT_MS;
+
+/// An empty topic that remains when the others are purged, so that the backups go on.
+const SPARE: &str = "spare";
+
+impl Operator {
+    pub(super) fn audit(&mut self) -> Verdict {
+        let scenario = self.shared.scenario.clone();
+        let sides = scenario.sides();
+        self.shared.control.lock().holds_producers = true;
+        for &side in &sides {
+            self.until(|it| it.check_producers_have_left(side))?;
+        }
+        // The requests that were on their way take effect first.
+        sleep(Duration::from_millis(STORE_TIMEOUT_MS));
+        self.until(Operator::repair)?;
+        for &side in &sides {
+            for topic in scenario.topics_in(side) {
+                self.until(|it| it.check_log_and_table(side, &topic))?;
+            }
+        }
+        if scenario.fails_back {
+            for topic in &scenario.topics {
+                self.until(|it| it.check_set_aside(topic))?;
+            }
+        }
+        self.check_backups(Archive::Vault)?;
+        for &side in &sides {
+            self.check_backups(Archive::Of(side))?;
+        }
+        self.shared.oracle.lock().check_earlier_readings()?;
+        for &side in &sides {
+            if scenario.is_archived {
+                self.until(|it| it.check_archive(side))?;
+            }
+            self.until(|it| it.check_health(side))?;
+            self.until(|it| it.check_acknowledgement(side))?;
+            self.until(|it| it.check_holds(side))?;
+        }
+        self.clean_up(&sides)
+    }
+
+    fn check_log_and_table(&mut self, side: Side, topic: &Topic) -> Verdict {
+        let mut cluster = self.connect(side)?;
+        let log = self.read_log(&mut cluster, side, topic)?;
+        let mut table = None;
+        if topic.table.is_some() {
+            table = Some(self.read_table(&mut cluster, side, topic)?);
+        }
+        let health = self.survey(&mut cluster, side)?;
+        let mut missed = self.check_complete(&log, &log, &health)?;
+        if let Some(table) = table {
+            missed += self.check_table(&mut cluster, topic, &table, &log, &health)?;
+        }
+        self.shared.count("records that a copy has missed", missed);
+        Ok(())
+    }
+
+    /// Returns the number of records that the table has missed.
+    fn check_table(
+        &self,
+        cluster: &mut Cluster,
+        topic: &Topic,
+        table: &Reading,
+        log: &Reading,
+        health: &Health,
+    ) -> Verdict<u64> {
+        let side = table.side;
+        let missed = self.check_complete(table, log, health)?;
+        let verified = self.verify_table(cluster, side, topic);
+        let oracle = self.shared.oracle.lock();
+        let has_stopped = oracle.has_stopped(health, CopyKind::Table, topic.name);
+        match verified {
+            Ok(claim) => {
+                let tables = std::slice::from_ref(table);
+                oracle.check_claim(CopyKind::Table, tables, missed, claim)?;
+            }
+            // A snapshot cannot be compared with a log that was truncated after it.
+            Err(_) if oracle.events.is_unclean(side, topic.name) => {}
+            Err(finding) => return Err(finding),
+        }
+        drop(oracle);
+        if !has_stopped {
+            self.with_table(cluster, side, topic.name, Oracle::check_table_files)?;
+        }
+        Ok(missed)
+    }
+
+    fn check_complete(&self, copy: &Reading, log: &Reading, health: &Health) -> Verdict<u64> {
+        self.shared.oracle.lock().check_complete(copy, log, health)
+    }
+
+    /// Checks that the failback has kept the records that the promotion had left behind.
+    fn check_set_aside(&mut self, topic: &Topic) -> Verdict {
+        let mut west = self.connect(Side::West)?;
+        let promoted = self.read_log(&mut west, Side::West, topic)?;
+        let mut east = self.connect(Side::East)?;
+        let mut all = self.reading(Side::East, topic.name, Content::SetAside);
+        let mut names = topic_names(&mut east)?;
+        names.retain(|name| name.starts_with("set-aside-") && name.ends_with(topic.name));
+        for name in names {
+            let mut part = self.reading(Side::East, topic.name, Content::SetAside);
+            for partition in 0..topic.partitions {
+                let (rows, _) = fetch_all(&mut east, &name, partition, 0)?;
+                part.rows.extend(rows);
+            }
+            self.check_rows(&part)?;
+            all.rows.append(&mut part.rows);
+        }
+        all.rows.extend_from_slice(&promoted.rows);
+        let health = self.survey(&mut east, Side::East)?;
+        self.check_complete(&all, &promoted, &health).map(drop)
+    }
+
+    fn check_archive(&mut self, side: Side) -> Verdict {
+        let mut cluster = self.connect(side)?;
+        let mut logs = Vec::new();
+        for topic in self.shared.scenario.topics_in(side) {
+            logs.push(self.read_log(&mut cluster, side, &topic)?);
+        }
+        let mut archives = self.read_archive(side)?;
+        let claim = self.verify_archive(side)?;
+        let health = self.survey(&mut cluster, side)?;
+        let mut missed = 0;
+        for (archive, log) in archives.iter_mut().zip(&logs) {
+            // The brokers may have pruned until now.
+            archive.ended_ms = self.shared.now_ms();
+            missed += self.check_complete(archive, log, &health)?;
+        }
+        let oracle = self.shared.oracle.lock();
+        oracle.check_claim(CopyKind::Archive, &archives, missed, claim)?;
+        self.shared.count("records that a copy has missed", missed);
+        Ok(())
+    }
+
+    fn check_health(&mut self, side: Side) -> Verdict<Health> {
+        let mut cluster = self.connect(side)?;
+        let health = self.survey(&mut cluster, side)?;
+        self.shared.oracle.lock().check_health(&health)?;
+        Ok(health)
+    }
+
+    /// Checks that only the copies that have stopped are problems once the losses are acknowledged.
+    fn check_acknowledgement(&mut self, side: Side) -> Verdict {
+        self.acknowledge_losses(side)?;
+        let health = self.check_health(side)?;
+        if let Some(loss) = health.standing.first() {
+            return Err(Finding::NotYet(format!("{loss:?} is not acknowledged")));
+        }
+        let oracle = self.shared.oracle.lock();
+        for topic in self.shared.scenario.topics_in(side) {
+            for copy in [CopyKind::Archive, CopyKind::Link, CopyKind::Table] {
+                let has_stopped = oracle.has_stopped(&health, copy, topic.name);
+                self.shared.count("stopped copies", u64::from(has_stopped));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_holds(&mut self, side: Side) -> Verdict {
+        let mut cluster = self.connect(side)?;
+        let health = self.survey(&mut cluster, side)?;
+        for topic in self.shared.scenario.topics_in(side) {
+            if topic.retention_ms.is_some() {
+                let log = self.read_log(&mut cluster, side, &topic)?;
+                self.shared.oracle.lock().check_released(&log, &health)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn clean_up(&mut self, sides: &[Side]) -> Verdict {
+        for &side in sides {
+            self.until(|it| it.delete_link(side))?;
+        }
+        for &side in sides {
+            self.until(|it| it.purge_topics(side))?;
+        }
+        for &side in sides {
+            self.until(|it| it.check_objects(side))?;
+            self.until(|it| it.check_health(side))?;
+        }
+        let others = &self.shared.other_stores;
+        for store in [&others.archive, &others.tables] {
+            if let Some(path) = store.lock().objects.keys().next() {
+                let what = format!("the broker with other URLs has written {path}");
+                return Err(Finding::Wrong(what));
+            }
+        }
+        Ok(())
+    }
+
+    fn purge_topics(&mut self, side: Side) -> Verdict {
+        self.note(format!("purges the topics in {side}"));
+        let spare = topics::new_topic(SPARE, 1, 3, &[]);
+        if let Err(error) = topics::create(&mut self.connect(side)?, spare, false)
+            && error.reason != Reason::TopicExists
+        {
+            return Err(error.into());
+        }
+        self.purge(side, |name| name != SPARE && !name.starts_with("__"))
+    }
+
+    /// Prunes all old backups, and checks that the archive has no object of a purged topic.
+    fn check_objects(&mut self, side: Side) -> Verdict {
+        let pruned = self.prune(side, 0);
+        self.note_outcome("final prunes", pruned)?;
+        let topics = self.connect(side)?.metadata(None, false)?.topics;
+        let ids = BTreeSet::from_iter(topics.iter().map(|topic| topic.topic_id.to_string()));
+        let store = self.shared.stores(side).archive.lock();
+        for path in store.objects.keys() {
+            let mut folders = path.split('/');
+            if matches!(folders.next(), Some("topics" | "tier"))
+                && folders.next().is_some_and(|id| !ids.contains(id))
+            {
+                let what = format!("the object {path} leaks in {side}");
+                return Err(Finding::NotYet(what));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,175 @@
+//! Shows that each rule about the contents of a copy can fail, and what excuses a missing record.
+
+use super::*;
+
+const PLACE: Place = ("orders", 0);
+const NOW_MS: i64 = 100_000;
+const PLAIN: Origin = Origin {
+    side: Side::East,
+    writer: 0,
+    transaction: None,
+};
+
+/// Returns an oracle that knows three acknowledged records with one key, and their rows.
+fn three_records() -> (Oracle, Vec<Row>) {
+    let mut oracle = Oracle::new(&[Topic {
+        name: PLACE.0,
+        partitions: 1,
+        retention_ms: Some(1_000),
+        ..Topic::default()
+    }]);
+    let mut rows = Vec::new();
+    for offset in 0..3 {
+        let row = send(&mut oracle, PLAIN, offset);
+        oracle.ledger.acknowledge(&[row.id], offset, row.id);
+        rows.push(row);
+    }
+    (oracle, rows)
+}
+
+/// Sends a record. The time is one second for each offset.
+fn send(oracle: &mut Oracle, origin: Origin, offset: i64) -> Row {
+    let record = oracle.ledger.send(origin, PLACE, 0, false, 1_000 * offset);
+    Row {
+        partition: PLACE.1,
+        offset,
+        id: record.id,
+        key: record.key.clone(),
+        value: record.value.clone(),
+    }
+}
+
+fn reading(content: Content, rows: &[Row]) -> Reading {
+    Reading {
+        side: Side::East,
+        topic: PLACE.0,
+        content,
+        began_ms: NOW_MS,
+        ended_ms: NOW_MS,
+        rows: rows.to_vec(),
+        ends: vec![3],
+    }
+}
+
+fn loss_of_first_record() -> Loss {
+    Loss {
+        side: Side::East,
+        copy: CopyKind::Table,
+        topic: PLACE.0.to_owned(),
+        partition: PLACE.1,
+        offsets: 0..1,
+    }
+}
+
+fn health_with(id: &str, losses: &[Loss]) -> Health {
+    let problem = Problem {
+        id: id.to_owned(),
+        of: vec![PLACE.0.to_owned()],
+    };
+    let mut health = Health::new(Side::East, vec![problem]);
+    health.standing = losses.to_vec();
+    health
+}
+
+#[track_caller]
+fn assert_finds<T: fmt::Debug>(verdict: Verdict<T>, expected: &str) {
+    let (Finding::Wrong(what) | Finding::NotYet(what)) = verdict.unwrap_err();
+    assert!(what.contains(expected), "{what}");
+}
+
+#[test]
+fn a_copy_shows_nothing_invented_duplicated_moved_or_reordered() {
+    let (mut oracle, rows) = three_records();
+    let [mut first, mut second] = [3, 4].map(|offset| send(&mut oracle, PLAIN, offset));
+    let check = |rows: &[Row]| oracle.check_rows(&reading(Content::Log, rows));
+    assert_eq!(check(&rows), Ok(()));
+    assert_eq!(check(&[first.clone(), second.clone()]), Ok(()));
+    assert_finds(check(&[rows[0].clone(), rows[0].clone()]), "twice");
+    let mut changed = rows[0].clone();
+    changed.offset = 1;
+    assert_finds(check(std::slice::from_ref(&changed)), "another offset");
+    changed.value = None;
+    assert_finds(check(&[changed]), "invented");
+    second.offset = 3;
+    assert_finds(check(&[first.clone(), second.clone()]), "at one offset");
+    first.offset = 4;
+    assert_finds(check(&[second, first]), "reordered");
+}
+
+#[test]
+fn a_transaction_may_be_visible_once_its_commit_was_asked_for() {
+    let (mut oracle, _) = three_records();
+    let origin = Origin {
+        transaction: Some(1),
+        ..PLAIN
+    };
+    let row = send(&mut oracle, origin, 3);
+    let log = reading(Content::Log, std::slice::from_ref(&row));
+    assert_finds(oracle.check_rows(&log), "aborted");
+    oracle.ledger.decide(&[row.id], Outcome::Unknown);
+    assert_eq!(oracle.check_rows(&log), Ok(()));
+}
+
+#[test]
+fn a_state_table_has_one_row_for_a_key() {
+    let (oracle, rows) = three_records();
+    let content = Content::Table(TableKind::State);
+    assert_eq!(oracle.check_rows(&reading(content, &rows[2..])), Ok(()));
+    assert_finds(oracle.check_rows(&reading(content, &rows)), "the state");
+}
+
+#[test]
+fn a_backup_has_exactly_the_records_of_its_time_even_if_they_are_voided_later() {
+    let (mut oracle, rows) = three_records();
+    oracle.ledger.void(PLACE, 0);
+    let backup = |rows: &[Row]| Reading {
+        began_ms: 1_500,
+        ended_ms: 1_500,
+        ..reading(Content::Backup, rows)
+    };
+    assert_finds(oracle.check_rows(&backup(&rows)), "after its time");
+    // The first record has expired.
+    oracle.keep_for_later(backup(&rows[1..2]));
+    assert_eq!(oracle.check_earlier_readings(), Ok(()));
+    oracle.keep_for_later(backup(&[]));
+    assert_finds(oracle.check_earlier_readings(), "lacks a record");
+}
+
+#[test]
+fn a_missing_record_needs_a_cause_and_the_reports_of_both_the_copy_and_health() {
+    let (mut oracle, rows) = three_records();
+    let table = reading(Content::Table(TableKind::Log), &rows[1..]);
+    let log = reading(Content::Log, &[]);
+    let silent = Health::new(Side::East, Vec::new());
+    let health = health_with("tables_missed_records", &[loss_of_first_record()]);
+    assert_eq!(oracle.check_complete(&log, &log, &silent), Ok(0));
+    assert_finds(oracle.check_complete(&table, &log, &health), "saying so");
+    oracle.note_loss(loss_of_first_record());
+    assert_finds(oracle.check_complete(&table, &log, &health), "its hold");
+    assert_finds(oracle.check_health(&health), "has no cause");
+    oracle.events.low_disks.insert(Side::East);
+    assert_finds(oracle.check_complete(&table, &log, &silent), "health");
+    assert_eq!(oracle.check_complete(&table, &log, &health), Ok(1));
+    assert_eq!(oracle.check_health(&health), Ok(()));
+    let mut passing = silent;
+    passing.standing.push(loss_of_first_record());
+    assert_finds(oracle.check_health(&passing), "health passes");
+}
+
+#[test]
+fn a_copy_may_stop_after_an_unclean_event_if_health_names_it_and_the_log_keeps_its_records() {
+    let (mut oracle, rows) = three_records();
+    let archive = reading(Content::Archive, &rows[..1]);
+    let log = reading(Content::Log, &rows[1..]);
+    let health = health_with("archive_failing", &[]);
+    assert_finds(oracle.check_health(&health), "still reports");
+    oracle.events.unclean.insert((Side::East, PLACE.0.into()));
+    assert_eq!(oracle.check_health(&health), Ok(()));
+    assert_eq!(oracle.check_complete(&archive, &log, &health), Ok(2));
+    let silent = Health::new(Side::East, Vec::new());
+    assert_finds(oracle.check_complete(&archive, &log, &silent), "saying so");
+    let emptied = reading(Content::Log, &[]);
+    assert_finds(oracle.check_complete(&archive, &emptied, &health), "hold");
+    let claim = oracle.check_claim(CopyKind::Archive, &[archive], 2, Claim::Sound);
+    assert_finds(claim, "verify says Sound");
+}
