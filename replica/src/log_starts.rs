@@ -129,16 +129,19 @@ impl LogStarts {
             PartitionOffsets::new()
         };
         let mut ids = BTreeMap::new();
+        let mut advanced = Vec::new();
         for partition in self.partitions.all() {
             if !partition.is_in(dir) && partition.future_in(dir).is_none() {
                 continue;
             }
             let name = partition.name();
             ids.insert(Arc::clone(&name.topic), partition.topic_id);
-            let start = match partition.checkpoint_marks_in(dir) {
-                Some(marks) => marks.log_start_offset,
-                None => written.get(&name).copied().unwrap_or(Offset::ZERO),
-            };
+            let saved = written.get(&name).copied().unwrap_or(Offset::ZERO);
+            let marks = partition.checkpoint_marks_in(dir);
+            let start = marks.map_or(saved, |marks| marks.log_start_offset);
+            if start > saved {
+                advanced.push((Arc::clone(&partition), start));
+            }
             set_entry(&mut now, name, start);
         }
         for (name, start) in dir.pinned_log_starts.lock().iter() {
@@ -153,6 +156,9 @@ impl LogStarts {
         };
         dir.write_offsets_with_ids(checkpoint::LOG_START_OFFSETS, &now, &id_of)?;
         *written = now;
+        for (partition, start) in advanced {
+            partition.note_saved_start(start);
+        }
         Ok(())
     }
 

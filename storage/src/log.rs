@@ -214,8 +214,9 @@ pub struct Log {
     /// state.
     checkpointed: Offset,
     epochs: EpochHistory,
-    /// The epochs of the records that were deleted since the log was opened. The file keeps them,
-    /// because a crash brings those records back if the log start offset was not checkpointed.
+    /// The epochs of deleted records, from the one before the checkpointed log start offset on. The
+    /// file keeps them, because a crash can bring records back, and because a copy that ends at the
+    /// log start offset needs the last one to rule out a truncation.
     deleted_epochs: EpochHistory,
     /// Incremented by each change to the epochs. `epochs_written` is the version in the file.
     epochs_version: u64,

@@ -181,9 +181,14 @@ impl Partition {
         key_order.time_ms(self.topic_id, self.index, batch.checked(), &**clock, now_ms)
     }
 
-    /// See [`Timeline::epoch_before`].
+    /// Returns the leader epoch of the record before `start`, if that is still the log start offset
+    /// and this replica has had the record.
     pub fn epoch_before(&self, start: Offset) -> Result<Option<LeaderEpoch>, PartitionError> {
-        Ok(self.timeline()?.epoch_before(start))
+        self.with_lock_timeout(|inner, _| {
+            let log = inner.log()?;
+            let epoch = log.epoch_before_start();
+            Ok(epoch.filter(|_| log.log_start_offset() == start))
+        })
     }
 
     pub(crate) fn timeline(&self) -> Result<Arc<Timeline>, PartitionError> {

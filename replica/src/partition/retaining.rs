@@ -156,6 +156,16 @@ impl Partition {
         })
     }
 
+    /// See [`Log::note_saved_start`].
+    pub(crate) fn note_saved_start(&self, saved: Offset) {
+        self.with(|inner, effects| {
+            effects.found_nothing = true;
+            if let Ok(log) = inner.log_mut() {
+                log.note_saved_start(saved);
+            }
+        });
+    }
+
     /// Removes the segments below the log start offset from the log. Returns their files, and
     /// whether a checkpoint would allow more to be removed.
     pub fn delete_old_segments(&self) -> Result<(OldFiles, bool), PartitionError> {

@@ -539,10 +539,7 @@ impl Log {
             true => open.log_start_offset,
             false => self.local_log_start_offset,
         };
-        // The file may keep the epochs of deleted records, so this is no reason to write it.
-        self.epochs.truncate_from_start(start);
-        let changed = self.epochs.truncate_from_end(self.log_end_offset);
-        self.epochs_version += u64::from(changed);
+        self.cut_recovered_epochs(start, walk.trusted);
         if !open.clean {
             // Directory entries may be visible without being durable.
             self.directory.changes = 1;
@@ -564,6 +561,23 @@ impl Log {
         report.lost_below_recovery_point =
             (self.log_end_offset < open.recovery_point).then_some(open.recovery_point);
         Ok(report)
+    }
+
+    /// Limits the epochs to the records from `start` on, and keeps that of the record before it.
+    fn cut_recovered_epochs(&mut self, start: Offset, trusted: Offset) {
+        // After a full truncation, the file describes the former log until the next checkpoint,
+        // which also writes the first snapshot.
+        let is_in_file = start <= trusted && !self.snapshots.is_empty();
+        let mut changed = self.epochs.truncate_from_end(self.log_end_offset);
+        let has_earlier = self.delete_epochs_below(start);
+        self.epochs.truncate_from_end(self.log_end_offset);
+        if is_in_file || start > self.segments_start() {
+            self.note_saved_start(start);
+        } else {
+            self.deleted_epochs.clear();
+            changed |= has_earlier;
+        }
+        self.epochs_version += u64::from(changed);
     }
 
     /// Empties the log when no data is left above the log start offset: the data below was deleted,

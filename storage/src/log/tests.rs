@@ -336,14 +336,34 @@ fn the_epoch_before_the_log_start_is_known_until_the_log_is_truncated() {
         log.append(batch, &replica).unwrap();
     }
     log.advance_log_start_offset(Offset(2)).unwrap();
-    let timeline = Arc::clone(log.timeline());
     assert_eq!(log.leader_epochs().epoch_of(Offset(1)), None);
-    assert_eq!(timeline.epoch_before(Offset(2)), Some(LeaderEpoch(3)));
-    assert_eq!(timeline.epoch_before(Offset(3)), None);
+    assert_eq!(log.epoch_before_start(), Some(LeaderEpoch(3)));
     log.truncate_to(Offset(2)).unwrap();
-    assert_eq!(timeline.epoch_before(Offset(2)), Some(LeaderEpoch(3)));
+    assert_eq!(log.epoch_before_start(), Some(LeaderEpoch(3)));
     log.truncate_to(Offset(0)).unwrap();
-    assert_eq!(timeline.epoch_before(Offset(2)), None);
+    assert_eq!(log.epoch_before_start(), None);
+}
+
+#[test]
+fn the_epochs_of_a_log_that_was_truncated_fully_say_nothing_about_its_new_start() {
+    let disk = MemoryDisk::new();
+    let mut log = log(&disk, LogConfig::default());
+    log.append(batch(2, 1_000, 10), &client(1_000)).unwrap();
+    log.sync_everything().unwrap();
+    log.truncate_fully_and_start_at(Offset(400)).unwrap();
+    assert_eq!(log.epoch_before_start(), None);
+    // The second open finds the files that the first one has checkpointed.
+    for _ in 0..2 {
+        let open = OpenLog {
+            recovery_point: Offset(400),
+            log_start_offset: Offset(400),
+            clean: false,
+            synced: false,
+        };
+        (log, _) = reopen(&disk, LogConfig::default(), open);
+        assert_eq!(log.epoch_before_start(), None);
+        log.sync_everything().unwrap();
+    }
 }
 
 #[test]

@@ -12,7 +12,7 @@
 
 use std::sync::Arc;
 
-use ottla_protocol::types::Offset;
+use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::Log;
 use super::error::{AtPath, LogError};
@@ -109,13 +109,33 @@ impl Log {
         if offset > self.log_start_offset() {
             self.local_log_start_offset = self.local_log_start_offset.max(offset);
             self.set_tier_start(offset);
-            self.deleted_epochs = self.epochs.preceded_by(&self.deleted_epochs);
-            self.deleted_epochs.truncate_from_end(offset);
-            let epoch = self.epochs.epoch_of(Offset(offset.0 - 1));
-            self.timeline().note_epoch_before(offset, epoch);
-            self.epochs_version += u64::from(self.epochs.truncate_from_start(offset));
+            let changed = self.delete_epochs_below(offset);
+            self.epochs_version += u64::from(changed);
         }
         Ok(())
+    }
+
+    /// Moves the epochs of the records below `start` to the deleted ones. Returns true if there
+    /// were any.
+    pub(super) fn delete_epochs_below(&mut self, start: Offset) -> bool {
+        self.deleted_epochs = self.epochs.preceded_by(&self.deleted_epochs);
+        self.deleted_epochs.truncate_from_end(start);
+        self.epochs.truncate_from_start(start)
+    }
+
+    /// Forgets the epochs that no crash needs any more, because the log start offset `saved` is
+    /// checkpointed. That of the record before it stays.
+    pub fn note_saved_start(&mut self, saved: Offset) {
+        let start = saved.min(self.log_start_offset());
+        self.deleted_epochs.truncate_from_start(Offset(start.0 - 1));
+    }
+
+    /// Returns the leader epoch of the record before the log start offset, if this replica has had
+    /// that record.
+    pub fn epoch_before_start(&self) -> Option<LeaderEpoch> {
+        let last_deleted = Offset(self.log_start_offset().0 - 1);
+        let epochs = self.epochs.preceded_by(&self.deleted_epochs);
+        epochs.epoch_of(last_deleted)
     }
 
     pub(super) fn segments_start(&self) -> Offset {

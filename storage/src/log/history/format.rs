@@ -4,8 +4,7 @@
 
 use bytes::{BufMut, BytesMut};
 use ottla_protocol::append_times::{Span, WindowBound, optional, put_times, read_spans};
-use ottla_protocol::types::{LeaderEpoch, Offset};
-use ottla_protocol::wire::{Reader, put_varlong};
+use ottla_protocol::wire::Reader;
 
 /// The page size. No frame crosses a page boundary, so a reader can start at any page.
 pub(super) const PAGE_BYTES: u64 = 1 << 10;
@@ -45,28 +44,6 @@ pub(super) fn decode_bounds(bytes: &[u8]) -> Option<(WindowBound, Vec<WindowBoun
         WindowBound::read_all(body)
     };
     Some((bound, more().unwrap_or_default()))
-}
-
-/// Appends the third frame of the deletion file, which earlier releases do not read. It is written
-/// even if it has no value, because the file is overwritten in place.
-pub(super) fn put_last_removed(out: &mut BytesMut, removed: Option<(Offset, LeaderEpoch)>) {
-    let mut body = BytesMut::new();
-    if let Some((start, epoch)) = removed {
-        put_varlong(&mut body, start.0);
-        put_varlong(&mut body, i64::from(epoch.0));
-    }
-    put_frame(out, &body);
-}
-
-/// Returns the log start offset in a deletion file's third frame, and the epoch before it.
-pub(super) fn decode_last_removed(bytes: &[u8]) -> Option<(Offset, LeaderEpoch)> {
-    let reader = &mut Reader::new(bytes);
-    frame_body(reader)?;
-    let len = usize::try_from(reader.i32().ok()?).ok()?;
-    checked(reader, len)?;
-    let body = &mut frame_body(reader)?;
-    let start = Offset(optional(body)??);
-    Some((start, LeaderEpoch(i32::try_from(optional(body)??).ok()?)))
 }
 
 fn put_frame(out: &mut BytesMut, body: &[u8]) {

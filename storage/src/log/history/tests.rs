@@ -390,23 +390,6 @@ fn a_deletion_moves_the_window_to_its_moment_or_if_that_is_lost_to_a_later_one()
 }
 
 #[test]
-fn the_epoch_before_the_log_start_outlasts_a_restart_but_not_a_truncation() {
-    let mut story = Story::new(config(true));
-    (0..5).for_each(|key| story.put(key, None));
-    story.seal();
-    story.log.advance_log_start_offset(Offset(2)).unwrap();
-    story.log.note_deletion(Offset(5), 2_000);
-    let epoch_after_restart = |story: &mut Story| {
-        story.log.timeline().write().unwrap();
-        story.restart(Crash::Process);
-        story.log.timeline().epoch_before(Offset(2))
-    };
-    assert_eq!(epoch_after_restart(&mut story), Some(LeaderEpoch(0)));
-    story.log.truncate_fully_and_start_at(Offset(2)).unwrap();
-    assert_eq!(epoch_after_restart(&mut story), None);
-}
-
-#[test]
 fn a_compaction_that_left_no_word_moves_the_window_to_the_next_start_once() {
     for cause in ["earlier release", "damaged", "removed"] {
         let mut story = Story::new(config(cause != "earlier release"));

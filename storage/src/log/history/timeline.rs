@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use ottla_protocol::append_times::{AppendTimeMetadata, Span, WindowBound};
 use ottla_protocol::batch::BatchHeader;
-use ottla_protocol::types::{LeaderEpoch, Offset};
+use ottla_protocol::types::Offset;
 use parking_lot::Mutex;
 
 use super::expired::Pin;
@@ -54,7 +54,6 @@ pub(super) struct Files {
     pub(super) times_unsynced: bool,
     pub(super) deletion: WindowBound,
     pub(super) earlier: Vec<WindowBound>,
-    pub(super) last_removed: Option<(Offset, LeaderEpoch)>,
     pub(super) deletion_unsynced: bool,
     pub(super) compaction: WindowBound,
     pub(super) purged_below: Offset,
@@ -85,8 +84,6 @@ pub(super) struct Memory {
     pub(super) purged_below: Offset,
     /// The offset below which the file has been checked for unneeded times.
     pub(super) shrunk_to: Offset,
-    /// The last log start offset, and the leader epoch of the record before it.
-    pub(super) last_removed: Option<(Offset, LeaderEpoch)>,
     pub(super) is_gone: bool,
 }
 
@@ -299,20 +296,8 @@ impl Timeline {
             memory.copied(&unwritten, end);
             memory.opened.end = memory.opened.end.min(end);
             memory.opened.from = memory.opened.end;
-            memory.last_removed.take_if(|(start, _)| *start > end);
             Ok(())
         })
-    }
-
-    pub(in crate::log) fn note_epoch_before(&self, start: Offset, epoch: Option<LeaderEpoch>) {
-        self.memory.lock().last_removed = epoch.map(|epoch| (start, epoch));
-    }
-
-    /// Returns the leader epoch of the record before the log start offset `start`, if this replica
-    /// has removed that record itself. The history of epochs no longer has it.
-    pub fn epoch_before(&self, start: Offset) -> Option<LeaderEpoch> {
-        let (offset, epoch) = self.memory.lock().last_removed?;
-        (offset == start).then_some(epoch)
     }
 
     /// Truncates the file after the last whole frame below `end`, and rewrites the surviving part

@@ -8,7 +8,7 @@ use std::io::{self, IoSlice};
 use ottla_protocol::append_times::WindowBound;
 use ottla_protocol::types::Offset;
 
-use super::format::{decode_bounds, decode_last_removed, encode_bounds, put_last_removed};
+use super::format::{decode_bounds, encode_bounds};
 use super::timeline::{Files, Timeline};
 use crate::disk::{Disk, open_or_create, read_file, write_file_atomically};
 use crate::log::error::{AtPath, LogError};
@@ -49,21 +49,19 @@ impl Timeline {
     /// Loads both window files. Returns false if the compaction file is damaged.
     pub(super) fn load_window(&self, has: &dyn Fn(&str) -> bool) -> Result<bool, LogError> {
         self.with_files(|files| {
-            let read = |name| -> io::Result<Vec<u8>> {
+            let read = |name| -> io::Result<Option<(WindowBound, Vec<WindowBound>)>> {
                 if !has(name) {
-                    return Ok(encode_bounds(&WindowBound::default(), &[]).to_vec());
+                    return Ok(Some(Default::default()));
                 }
                 let file = self.disk.open(&files.path(name))?;
                 let mut bytes = vec![0; file.len_bytes()?.min(FILE_BYTES_MAX) as usize];
                 let len = file.read_at(0, &mut bytes)?;
-                bytes.truncate(len);
-                Ok(bytes)
+                Ok(decode_bounds(&bytes[..len]))
             };
             let deletion = read(AFTER_DELETION)?;
-            let compaction = decode_bounds(&read(AFTER_COMPACTION)?);
+            let compaction = read(AFTER_COMPACTION)?;
             let is_sound = compaction.is_some();
-            (files.deletion, files.earlier) = decode_bounds(&deletion).unwrap_or_default();
-            files.last_removed = decode_last_removed(&deletion);
+            (files.deletion, files.earlier) = deletion.unwrap_or_default();
             let (compaction, purged) = compaction.unwrap_or_default();
             files.compaction = compaction;
             files.purged_below = purged.first().unwrap_or(&compaction).below;
@@ -71,7 +69,6 @@ impl Timeline {
             memory.deletion = files.deletion;
             memory.compaction = files.compaction;
             memory.earlier = files.earlier.clone();
-            memory.last_removed = files.last_removed;
             memory.purged_below = files.purged_below;
             memory.shrunk_to = files.compaction.below.min(files.compaction.cut);
             memory.tick(files.deletion.max(files.compaction).time_ms.unwrap_or(0));
@@ -109,8 +106,6 @@ impl Timeline {
         let deletion = memory.deletion;
         let compaction = memory.compaction;
         let purged_below = memory.purged_below;
-        // A log that records no deletions, such as the metadata log, gets no file for this.
-        let last_removed = memory.last_removed.filter(|_| deletion.time_ms.is_some());
         let earlier = (memory.earlier != files.earlier).then(|| memory.earlier.clone());
         drop(memory);
         if (compaction, purged_below) != (files.compaction, files.purged_below) {
@@ -124,17 +119,14 @@ impl Timeline {
             files.purged_below = purged_below;
         }
         let syncs = syncs || earlier.is_some();
-        let has_changed = deletion != files.deletion || last_removed != files.last_removed;
-        if has_changed || earlier.is_some() || (syncs && files.deletion_unsynced) {
+        if deletion != files.deletion || earlier.is_some() || (syncs && files.deletion_unsynced) {
             let file = open_or_create(&*self.disk, &files.path(AFTER_DELETION))?;
-            let mut bytes = encode_bounds(&deletion, earlier.as_ref().unwrap_or(&files.earlier));
-            put_last_removed(&mut bytes, last_removed);
+            let bytes = encode_bounds(&deletion, earlier.as_ref().unwrap_or(&files.earlier));
             file.write_at(0, &[IoSlice::new(&bytes)])?;
             if syncs {
                 file.sync_data()?;
             }
             files.deletion = deletion;
-            files.last_removed = last_removed;
             files.deletion_unsynced = !syncs;
             files.earlier = earlier.unwrap_or_else(|| std::mem::take(&mut files.earlier));
         }

@@ -7,6 +7,7 @@ use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::types::{LeaderEpoch, ProducerId, TopicId};
 
 use super::*;
+use crate::checkpoint::read_leader_epochs;
 use crate::disk::memory::Crash;
 use crate::disk::{Disk, MemoryDisk, RecordData, remove_if_exists};
 use crate::log::inspect::{Expected, PartitionCheck, Severity, check_partition};
@@ -199,6 +200,32 @@ fn records_that_a_crash_brings_back_have_their_leader_epochs() {
         replica.crash(Crash::Process);
         assert_eq!(replica.log.log_start_offset(), Offset::ZERO, "{start}");
         assert_eq!(replica.log.leader_epochs(), &epochs, "{start}");
+    }
+}
+
+#[test]
+fn the_file_keeps_one_epoch_before_a_checkpointed_start_across_restarts() {
+    for (start, epochs_in_file) in [(15, 4), (30, 3), (35, 2), (50, 1)] {
+        let mut replica = Replica::released();
+        replica.log.advance_log_start_offset(Offset(start)).unwrap();
+        replica.log.note_saved_start(Offset(start));
+        for clean in [true, true, false] {
+            replica.log.sync_everything().unwrap();
+            let file = read_leader_epochs(&replica.disk, &format!("{DIR}/{LEADER_EPOCHS}"));
+            assert_eq!(file.unwrap().unwrap().len(), epochs_in_file, "{start}");
+            let open = OpenLog {
+                recovery_point: Offset(50),
+                log_start_offset: Offset(start),
+                clean,
+                synced: false,
+            };
+            let disk = Arc::new(replica.disk.clone());
+            (replica.log, _) = Log::open(disk, DIR, config(), open, 100).unwrap();
+            let expected = LeaderEpoch((start as i32 - 1) / 10);
+            assert_eq!(replica.log.epoch_before_start(), Some(expected), "{start}");
+            let epochs = replica.log.leader_epochs();
+            assert_eq!(epochs.epoch_of(Offset(start - 1)), None, "{start}");
+        }
     }
 }
 
