@@ -434,7 +434,12 @@ impl Fetcher {
 
     /// Handles the ListOffsets response: truncates the log fully and restarts it at the leader's
     /// log start offset, or at its local start if the tier has the records before that.
-    pub fn on_log_start_response(&mut self, key: Key, response: ListOffsetsResponse) {
+    pub fn on_log_start_response(
+        &mut self,
+        parts: &FetcherParts,
+        key: Key,
+        response: ListOffsetsResponse,
+    ) {
         let mut answers = response.topics.into_iter().flat_map(|one| one.partitions);
         let answer = answers.next().filter(|answer| answer.error_code == 0);
         let (Some(followed), Some(answer)) = (self.followed.get_mut(&key), answer) else {
@@ -448,7 +453,9 @@ impl Fetcher {
         let restarted = match answer.unknown_tagged_fields.get(&TIER_BOUNDARY_TAG) {
             None => partition.truncate_fully_and_start_at(epoch, offset),
             Some(bytes) => match tier_boundary::decode(bytes, offset) {
-                Some(boundary) => partition.follow_from_boundary(epoch, boundary),
+                Some(boundary) => {
+                    partition.follow_from_boundary(epoch, boundary, &parts.log_starts)
+                }
                 None => return,
             },
         };
@@ -639,7 +646,7 @@ mod tests {
     };
     use ottla_storage::checkpoint::{LOG_START_OFFSETS, read_offsets};
     use ottla_storage::disk::memory::Crash;
-    use ottla_storage::log::{Log, LogConfig, OpenLog};
+    use ottla_storage::log::{Log, LogConfig, OpenLog, TierBoundary};
 
     use super::*;
     use crate::assignments::assignment;
@@ -705,6 +712,30 @@ mod tests {
     }
 
     #[test]
+    fn a_replica_checkpoints_the_log_start_when_it_restarts_at_its_leaders_tier() {
+        let test = TestReplicas::with_config(&[]);
+        let epoch = LeaderEpoch(5);
+        let (partition, mut fetcher) = following(&test, epoch);
+        let mut boundary = TierBoundary {
+            log_start: Offset(100),
+            ..TierBoundary::default()
+        };
+        boundary.epochs.assign(epoch, Offset(100));
+        let start = ListOffsetsPartitionResponse::default()
+            .with_offset(400)
+            .with_unknown_tagged_field(TIER_BOUNDARY_TAG, tier_boundary::encode(&boundary));
+        let topic = ListOffsetsTopicResponse::default().with_partitions(vec![start]);
+        fetcher.on_log_start_response(
+            &test.replicas.fetcher_parts(),
+            (partition.topic_id, 0),
+            ListOffsetsResponse::default().with_topics(vec![topic]),
+        );
+        assert_eq!(partition.leader_epochs().unwrap(), boundary.epochs);
+        let saved = read_offsets(&*test.disks[0], LOG_START_OFFSETS).unwrap();
+        assert_eq!(Vec::from_iter(saved.unwrap().into_values()), [Offset(100)]);
+    }
+
+    #[test]
     fn a_replica_that_began_anew_keeps_what_it_has_synced_since() {
         let test = TestReplicas::with_config(&[]);
         let epoch = LeaderEpoch(5);
@@ -714,6 +745,7 @@ mod tests {
         let start = ListOffsetsPartitionResponse::default().with_offset(400);
         let topic = ListOffsetsTopicResponse::default().with_partitions(vec![start]);
         fetcher.on_log_start_response(
+            &replicas.fetcher_parts(),
             (partition.topic_id, 0),
             ListOffsetsResponse::default().with_topics(vec![topic]),
         );

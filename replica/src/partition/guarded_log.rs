@@ -11,8 +11,9 @@ use crate::deletion::{Guard, Permit, Rule};
 
 pub struct GuardedLog {
     log: Log,
-    /// The log start offset that retention has requested, which takes effect once it is
-    /// checkpointed. A truncation cancels it, because other records then get those offsets.
+    /// The log start offset that retention or a restart at the leader's tier has requested, which
+    /// takes effect once it is checkpointed. A truncation cancels it, because other records then
+    /// get those offsets.
     pub(super) requested_start: Offset,
 }
 

@@ -30,6 +30,7 @@ use super::{
 };
 use crate::clock::Times;
 use crate::deletion::{ALL_OFFSETS, Guards, Permit, Reason, decide};
+use crate::log_starts::LogStarts;
 
 /// The log may change during a read that does not hold the partition's lock. After this many
 /// attempts the read takes the lock.
@@ -466,12 +467,28 @@ impl Partition {
 
     /// Empties a follower's log and begins it at the boundary of the leader of `epoch`. Blocks on
     /// the disk.
-    pub fn follow_from_boundary(
+    ///
+    /// The boundary's log start offset is checkpointed first. Otherwise a crash would bring back
+    /// earlier records of the tier, for which the boundary has no epochs.
+    pub(crate) fn follow_from_boundary(
         &self,
         epoch: LeaderEpoch,
         boundary: TierBoundary,
+        log_starts: &LogStarts,
     ) -> Result<(), PartitionError> {
+        self.with(|inner, _| -> Result<(), PartitionError> {
+            inner.check_follows(epoch)?;
+            inner.check_not_paused()?;
+            inner.log_mut()?.requested_start = boundary.log_start;
+            Ok(())
+        })?;
+        let is_saved =
+            boundary.log_start == Offset::ZERO || log_starts.write(&self.log_dir()).is_ok();
         self.with(|inner, _| {
+            inner.log_mut()?.requested_start = Offset::ZERO;
+            if !is_saved {
+                return Err(PartitionError::DiskStalled);
+            }
             inner.check_follows(epoch)?;
             inner.check_not_paused()?;
             let offset = boundary.local_start;

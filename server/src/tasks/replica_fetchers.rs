@@ -229,7 +229,8 @@ impl Follower {
             return Ok(());
         };
         let response = self.client()?.call(LIST_OFFSETS_VERSION, &request)?;
-        self.fetcher.on_log_start_response(key, response);
+        self.fetcher
+            .on_log_start_response(&self.parts, key, response);
         Ok(())
     }
 

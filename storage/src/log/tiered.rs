@@ -173,20 +173,34 @@ impl Log {
     }
 
     /// Empties the log and begins it at the boundary, durably. Blocks on the disk.
+    ///
+    /// Earlier records have no epochs afterwards, so the caller ensures that no crash makes them
+    /// readable again.
     pub fn restart_at_boundary(&mut self, boundary: TierBoundary) -> Result<(), LogError> {
+        self.restart_with(boundary, EpochHistory::default())
+    }
+
+    /// Like [`Log::restart_at_boundary`], with the epochs of the records before the log start.
+    pub(super) fn restart_with(
+        &mut self,
+        boundary: TierBoundary,
+        deleted_epochs: EpochHistory,
+    ) -> Result<(), LogError> {
         let offset = boundary.local_start;
         self.truncate_fully_with(offset, |log| {
             log.set_tier_start(boundary.log_start);
             log.epochs = boundary.epochs;
             log.epochs.truncate_from_end(offset);
             log.epochs.truncate_from_start(log.log_start_offset());
+            log.deleted_epochs = deleted_epochs;
+            let epochs = log.epochs.preceded_by(&log.deleted_epochs);
             log.producers = snapshot::decode(&boundary.producers, offset).unwrap_or_default();
             // Recovery accepts a first segment above the checkpointed start because of this
             // snapshot, so the snapshot is written before the segment is created.
             let files = [
                 (
                     format!("{}/{LEADER_EPOCHS}", log.dir),
-                    format_leader_epochs(log.epochs.entries()).into_bytes(),
+                    format_leader_epochs(epochs.entries()).into_bytes(),
                 ),
                 (
                     path(&log.dir, offset, SegmentFile::ProducerSnapshot),

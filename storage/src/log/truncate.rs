@@ -47,12 +47,13 @@ impl Log {
         if let Some(log_start) = self.tier_start.filter(|start| *start < offset)
             && offset < self.local_log_start_offset
         {
-            return self.restart_at_boundary(TierBoundary {
+            let boundary = TierBoundary {
                 log_start,
                 local_start: offset,
                 epochs: self.epochs.clone(),
                 producers: Vec::new(),
-            });
+            };
+            return self.restart_with(boundary, self.deleted_epochs.clone());
         }
         if self
             .segments

@@ -204,6 +204,18 @@ fn records_that_a_crash_brings_back_have_their_leader_epochs() {
 }
 
 #[test]
+fn a_truncation_into_the_tier_keeps_the_epochs_of_records_that_a_crash_brings_back() {
+    let mut replica = Replica::released();
+    replica.log.advance_log_start_offset(Offset(15)).unwrap();
+    replica.log.truncate_to(Offset(20)).unwrap();
+    replica.crash(Crash::Process);
+    assert_eq!(replica.local(), 20..20);
+    let epochs = replica.log.leader_epochs();
+    assert_eq!(epochs.epoch_of(Offset(5)), Some(LeaderEpoch(0)));
+    assert_eq!(epochs.epoch_of(Offset(12)), Some(LeaderEpoch(1)));
+}
+
+#[test]
 fn the_file_keeps_one_epoch_before_a_checkpointed_start_across_restarts() {
     for (start, epochs_in_file) in [(15, 4), (30, 3), (35, 2), (50, 1)] {
         let mut replica = Replica::released();

@@ -174,7 +174,8 @@ impl SimFetcher {
             }
             Some((Awaited::Beginning(key), _)) => {
                 let (_, response) = decode::<ListOffsetsResponse>(frame, LIST_OFFSETS_VERSION)?;
-                self.fetcher.on_log_start_response(key, response);
+                self.fetcher
+                    .on_log_start_response(&me.replicas.fetcher_parts(), key, response);
             }
         }
         Ok(())
