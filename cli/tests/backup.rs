@@ -270,6 +270,17 @@ fn a_prune_removes_what_no_kept_backup_needs_and_can_be_killed_anywhere() {
 }
 
 #[test]
+fn a_backup_of_the_whole_cluster_names_the_topics_that_can_be_undeleted() {
+    require!(JQ);
+    let script = r#"count() { jq '.manifest.existing | length' $(ls a/manifests/*/* | tail -1); }
+        ottla cluster config --set ottla.deleted.topics.retention.ms=3600000
+        ottla topic create t kept gone -p 1; put k=0; create; create; all=$(count)
+        ottla topic delete kept --yes; ottla topic delete gone --purge --yes
+        create; count | is $(( all - 1 ))"#;
+    run(&tempdir().unwrap(), script);
+}
+
+#[test]
 fn a_bucket_with_locks_encryption_and_rotating_credentials_takes_backups() {
     require!(JQ, OPENSSL, PYTHON3);
     let script = r#"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=sts \

@@ -2,10 +2,12 @@
 //!
 //! The order of the steps makes a prune safe to interrupt and to repeat: first write the record of
 //! what is pruned, then for each partition write a note and delete its objects, then delete the
-//! manifests. Only offsets that a kept manifest has passed are deleted, so a concurrent writer
-//! loses nothing. The objects of a tiered log stay (`in_use.rs`).
+//! manifests. Only offsets that a kept manifest has passed are deleted, and the objects of topics
+//! that are gone for good (`purged.rs`), so a concurrent writer loses nothing. The objects of a
+//! tiered log stay (`in_use.rs`).
 
 mod in_use;
+mod purged;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -34,10 +36,13 @@ pub struct Report {
 }
 
 /// The offsets of one partition that the kept backups need.
+#[derive(Default)]
 struct Needs {
     /// The offsets in the last backup up to the oldest kept time. All later offsets are needed too.
-    last: PartitionOffsets,
-    /// False once the topic has been deleted. The records in `last` are then not needed.
+    /// It is `None` if the topic was purged, so that no backup can list them any more.
+    last: Option<PartitionOffsets>,
+    /// False once the topic has been deleted or excluded. The records in `last` are then not
+    /// needed.
     exists: bool,
     /// The offsets in the earlier backups that are kept.
     earlier: Vec<PartitionOffsets>,
@@ -51,8 +56,20 @@ pub fn prune(catalog: &Catalog, from_ms: i64, dry_run: bool) -> Outcome<Report> 
     if oldest.time_ms == 0 {
         return Ok(Report::default());
     }
-    let (pruned, earlier) = choose(catalog, &oldest)?;
-    let needs = Vec::from_iter(needs(catalog, &before, &pruned, &oldest, &earlier)?);
+    let whole = last_whole(catalog, oldest.time_ms)?;
+    let (pruned, earlier) = choose(catalog, &oldest, whole.as_ref())?;
+    let mut needs = needs(catalog, &before, &pruned, &oldest)?;
+    if let Some(whole) = &whole {
+        let partitions = purged::partitions(catalog, whole, &pruned)?;
+        needs.extend(partitions.into_iter().map(|of| (of, Needs::default())));
+    }
+    for topic in earlier.iter().flat_map(Manifest::current) {
+        for (partition, marks) in (0..).zip(&topic.partitions) {
+            let needs = needs.entry((topic.id, partition));
+            needs.and_modify(|needs| needs.earlier.push(*marks));
+        }
+    }
+    let needs = Vec::from_iter(needs);
     if !dry_run && pruned != before {
         catalog.put_pruned(&pruned)?;
     }
@@ -73,23 +90,25 @@ pub fn prune(catalog: &Catalog, from_ms: i64, dry_run: bool) -> Outcome<Report> 
     })
 }
 
-/// Decides what to prune, and also returns the earlier backups that are kept. A topic loses its
-/// last backup only if a later backup of the whole cluster shows that the topic was deleted.
-fn choose(catalog: &Catalog, oldest: &Manifest) -> Outcome<(Pruned, Vec<Manifest>)> {
-    let mut whole = None;
-    for time_ms in catalog.times(0..=oldest.time_ms)?.rev().take(BACKUPS_MAX) {
-        whole = catalog
-            .intact_manifest(time_ms?)?
-            .filter(|one| one.settings.is_whole);
-        if whole.is_some() {
-            break;
+/// Returns the last backup of the whole cluster up to `by_ms`.
+fn last_whole(catalog: &Catalog, by_ms: i64) -> Outcome<Option<Manifest>> {
+    for time_ms in catalog.times(0..=by_ms)?.rev().take(BACKUPS_MAX) {
+        let manifest = catalog.intact_manifest(time_ms?)?;
+        if manifest.as_ref().is_some_and(|one| one.settings.is_whole) {
+            return Ok(manifest);
         }
     }
-    let is_gone = |topic: &Topic| {
-        whole
-            .as_ref()
-            .is_some_and(|whole| shows_deleted(whole, topic))
-    };
+    Ok(None)
+}
+
+/// Decides what to prune, and also returns the earlier backups that are kept. A topic loses its
+/// last backup only if a later backup of the whole cluster shows that the topic was deleted.
+fn choose(
+    catalog: &Catalog,
+    oldest: &Manifest,
+    whole: Option<&Manifest>,
+) -> Outcome<(Pruned, Vec<Manifest>)> {
+    let is_gone = |topic: &Topic| whole.is_some_and(|whole| shows_deleted(whole, topic));
     let lasts = oldest.topics.iter().filter(|topic| !is_gone(topic));
     let mut except_ms = BTreeSet::from_iter(lasts.map(|topic| topic.until_ms));
     except_ms.extend(whole.map(|whole| whole.time_ms));
@@ -106,11 +125,13 @@ fn choose(catalog: &Catalog, oldest: &Manifest) -> Outcome<(Pruned, Vec<Manifest
 }
 
 fn shows_deleted(whole: &Manifest, topic: &Topic) -> bool {
-    // A backup made by a user with limited permissions may not have seen the topic.
-    let may_be_hidden = |lack: &String| Settings::is_lack_of_cluster(lack);
-    whole.time_ms > topic.until_ms
-        && whole.lack_of(&topic.name).is_none()
-        && !whole.settings.lacks.iter().any(may_be_hidden)
+    whole.time_ms > topic.until_ms && whole.lack_of(&topic.name).is_none() && has_seen_all(whole)
+}
+
+/// A backup made by a user with limited permissions may not have seen every topic.
+fn has_seen_all(whole: &Manifest) -> bool {
+    let mut lacks = whole.settings.lacks.iter();
+    !lacks.any(|lack| Settings::is_lack_of_cluster(lack))
 }
 
 fn needs(
@@ -118,7 +139,6 @@ fn needs(
     before: &Pruned,
     pruned: &Pruned,
     oldest: &Manifest,
-    earlier: &[Manifest],
 ) -> Outcome<BTreeMap<(TopicId, i32), Needs>> {
     // This manifest lists the topics that the previous prune dropped, and may not have finished
     // deleting.
@@ -140,21 +160,12 @@ fn needs(
         }
         let exists = pruned.keeps(topic.until_ms) || later.contains(&topic.id);
         for (partition, &last) in (0..).zip(&topic.partitions) {
-            let earlier = Vec::new();
-            all.insert(
-                (topic.id, partition),
-                Needs {
-                    last,
-                    exists,
-                    earlier,
-                },
-            );
-        }
-    }
-    for topic in earlier.iter().flat_map(Manifest::current) {
-        for (partition, marks) in (0..).zip(&topic.partitions) {
-            let needs = all.entry((topic.id, partition));
-            needs.and_modify(|needs| needs.earlier.push(*marks));
+            let needs = Needs {
+                last: Some(last),
+                exists,
+                earlier: Vec::new(),
+            };
+            all.insert((topic.id, partition), needs);
         }
     }
     Ok(all)
@@ -167,16 +178,19 @@ impl Needs {
             offsets,
             ..
         } = name;
-        let last = &self.last;
-        let from = if self.exists { last.start } else { last.end };
+        let is_later = |last: PartitionOffsets| {
+            let from = if self.exists { last.start } else { last.end };
+            (*generation, offsets.end) > (last.generation, from)
+        };
         let overlaps =
             |marks: &PartitionOffsets| marks.generation == *generation && marks.needs(offsets);
-        (*generation, offsets.end) > (last.generation, from) || self.earlier.iter().any(overlaps)
+        self.last.is_some_and(is_later) || self.earlier.iter().any(overlaps)
     }
 
     /// Returns whether a kept backup or a writer inspects the holes of this generation.
     fn is_read(&self, generation: u32) -> bool {
-        let mut all = self.earlier.iter().chain(self.exists.then_some(&self.last));
+        let last = self.last.as_ref().filter(|_| self.exists);
+        let mut all = self.earlier.iter().chain(last);
         all.any(|marks| marks.generation == generation)
     }
 }

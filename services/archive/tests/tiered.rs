@@ -91,6 +91,20 @@ impl Archive {
         self.catalog.publish(manifest).unwrap();
     }
 
+    /// Writes a backup of the whole cluster, which has these topics and archives none of them.
+    fn back_up_without(&self, time_ms: i64, existing: &[TopicId]) {
+        let manifest = Manifest {
+            time_ms,
+            existing: Some(existing.iter().copied().collect()),
+            settings: Settings {
+                is_whole: true,
+                ..Settings::default()
+            },
+            ..Manifest::default()
+        };
+        self.catalog.publish(manifest).unwrap();
+    }
+
     fn put_root(&self, version: u64, from: i64) -> String {
         let name = IndexName {
             version,
@@ -189,6 +203,49 @@ fn a_topic_without_backups_keeps_its_tier() {
     for top in ["topics", "tier"] {
         let folder = archive.directory.path().join(top);
         assert_eq!(folder.read_dir().unwrap().count(), 0, "{top}");
+    }
+}
+
+#[test]
+fn the_objects_beyond_a_topics_last_backup_go_once_it_is_purged_and_has_no_tier() {
+    let archive = Archive::new();
+    archive.put(0, 40..50);
+    archive.put(1, 40..50);
+    // This partition was added after the last backup.
+    archive.put(2, 0..10);
+    let root = archive.put_root(1, 40);
+    // No manifest lists the topic after these prunes, but it may be undeleted.
+    for time_ms in NOON_MS + 1..NOON_MS + 4 {
+        archive.back_up_without(time_ms, &[ID]);
+        assert_eq!(archive.prune(), [vec![40], vec![40]]);
+    }
+    archive.back_up(NOON_MS + 4, None);
+    assert_eq!(archive.prune(), [vec![40], vec![40]]);
+
+    // A backup that is as old as the oldest kept time may still be running.
+    archive.back_up_without(NOON_MS + 5, &[]);
+    prune(&archive.catalog, NOON_MS + 4, false).unwrap();
+    assert_eq!(archive.objects(2).len(), 1);
+    assert_eq!(archive.prune(), [vec![40], vec![]]);
+    assert!(archive.objects(2).is_empty());
+    archive.store.delete(&root).unwrap();
+    assert!(archive.prune().iter().all(Vec::is_empty));
+}
+
+#[test]
+fn the_first_copy_of_a_topic_that_is_newer_than_the_backups_stays() {
+    let archive = Archive::new();
+    let version_7 = 7 << 76;
+    let id = TopicId(Uuid::from_u128(((NOON_MS as u128) << 80) | version_7));
+    let mut draft = Draft::default();
+    draft.push(&piece(0));
+    let (name, chunks) = draft.seal((id, 0), 0).unwrap();
+    let path = format!("{}/{name}", folder((id, 0)));
+    archive.store.put(&path, chunks).unwrap();
+    for (time_ms, is_kept) in [(NOON_MS + 1, true), (NOON_MS + 60_000, false)] {
+        archive.back_up_without(time_ms, &[]);
+        archive.prune();
+        assert_eq!(archive.store.get(&path, 1).unwrap().is_some(), is_kept);
     }
 }
 

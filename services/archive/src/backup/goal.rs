@@ -3,16 +3,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use ottla_client::cluster::{Cluster, name_of};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::mirror::Limits;
 use ottla_client::state::Remote;
+use ottla_protocol::messages::DescribeClusterRequest;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
+use ottla_protocol::private_tags::HIDDEN_TOPICS_TAG;
 use ottla_protocol::types::{Offset, TopicId};
 use ottla_state::query::Bounds;
 use ottla_state::topic::Horizon;
 use ottla_state::{StateError, TopicLayout};
 use ottla_storage::log::{AppendTimeMetadata, WindowBound};
+use serde::de::IgnoredAny;
 
 use super::{PASSES_MAX, Task, is_archived, overtaken, unfinished};
 use crate::catalog::{Catalog, Part, arrange};
@@ -69,9 +73,11 @@ impl Goal {
 
     fn attempt(cluster: &mut Cluster, wanted: &dyn Fn(&str) -> bool, whole: bool) -> Outcome<Goal> {
         let mut topics = cluster.metadata(None, false)?.topics;
+        let earlier_ids = ids_of(&topics);
+        let hidden_ids = whole.then(|| hidden_ids(cluster)).flatten();
         topics.retain(|topic| is_archived(name_of(topic)) && wanted(name_of(topic)));
         let names = Vec::from_iter(topics.iter().map(|topic| name_of(topic).to_owned()));
-        let ids = BTreeSet::from_iter(topics.iter().map(|topic| TopicId(topic.topic_id)));
+        let ids = ids_of(&topics);
         let mut goal = Goal::default();
         // Read the settings before the end offsets, so that no committed offset lies beyond an end
         // offset.
@@ -86,7 +92,13 @@ impl Goal {
             other => other.into(),
         })?;
         goal.manifest.time_ms = horizon.time_ms.unwrap_or_else(ottla_platform::wall_ms);
-        goal.end_epochs = leader_epochs(&cluster.metadata(None, false)?.topics);
+        let later = cluster.metadata(None, false)?.topics;
+        goal.end_epochs = leader_epochs(&later);
+        // A topic that was created, deleted or undeleted meanwhile is in one of these lists.
+        goal.manifest.existing = hidden_ids.map(|mut all| {
+            all.extend(earlier_ids.into_iter().chain(ids_of(&later)));
+            all
+        });
         // The epochs are older than the end offsets, so the next backup sees any later election.
         let epochs = leader_epochs(&topics);
         for (layout, bounds) in &horizon.topics {
@@ -233,6 +245,20 @@ impl Goal {
     fn is_open(&self, task: &Task) -> bool {
         self.stored.get(&task.of()).is_none_or(|it| it.1 < task.end)
     }
+}
+
+fn ids_of(topics: &[MetadataResponseTopic]) -> BTreeSet<TopicId> {
+    topics.iter().map(|topic| TopicId(topic.topic_id)).collect()
+}
+
+/// Returns the deleted topics that can still be undeleted, or `None` if the broker does not tell.
+fn hidden_ids(cluster: &mut Cluster) -> Option<BTreeSet<TopicId>> {
+    let request = DescribeClusterRequest::default()
+        .with_unknown_tagged_field(HIDDEN_TOPICS_TAG, Bytes::new());
+    let response = cluster.on_controller(|_| request).ok()?;
+    let json = response.unknown_tagged_fields.get(&HIDDEN_TOPICS_TAG)?;
+    let hidden: Vec<(TopicId, IgnoredAny, IgnoredAny)> = serde_json::from_slice(json).ok()?;
+    Some(hidden.into_iter().map(|(id, ..)| id).collect())
 }
 
 pub(super) fn leader_epochs(topics: &[MetadataResponseTopic]) -> BTreeMap<(TopicId, i32), i32> {

@@ -27,6 +27,10 @@ pub struct Manifest {
     /// The losses that this backup or an earlier one has found, until their times are pruned.
     #[serde(default, skip_serializing_if = "is_default")]
     pub missed: Vec<Missed>,
+    /// In a backup of the whole cluster: all its topics, also those that are not archived and the
+    /// deleted ones that can be undeleted. It is `None` if they are not known.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub existing: Option<BTreeSet<TopicId>>,
     pub settings: Settings,
 }
 
