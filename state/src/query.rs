@@ -303,6 +303,9 @@ pub struct Bounds {
     /// For a mirror: the source's log start offset when its link began to copy it.
     #[serde(default)]
     pub first_due: Option<i64>,
+    /// If the brokers archive the topic: the first offset that this replica keeps for them.
+    #[serde(default)]
+    pub held_from: Option<i64>,
 }
 
 /// How far back a log reaches, including the expired records that clients can no longer read.

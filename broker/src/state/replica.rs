@@ -136,6 +136,8 @@ impl Replica for Hosted<'_> {
         let config = self.partition.config();
         let epoch_before_start = self.partition.epoch_before(marks.log_start_offset);
         let last_epoch = self.partition.epoch_at(Offset(marks.high_watermark.0 - 1));
+        // Read after `history`, so that it covers every compaction that has waited for the hold.
+        let guards = self.partition.guards().map_err(refusal)?;
         Ok(Bounds {
             log_start: marks.log_start_offset.0,
             last_stable: marks.last_stable_offset.0,
@@ -168,6 +170,7 @@ impl Replica for Hosted<'_> {
             epoch_before_start: epoch_before_start.map_err(refusal)?,
             last_epoch: Some(last_epoch.map_err(refusal)?),
             cleaned_to: history.cleaned_to.0,
+            held_from: guards.archive.map(|offset| offset.0),
             first_due: links
                 .and_then(|links| links.first_due(&self.partition.topic, self.partition.index)),
         })

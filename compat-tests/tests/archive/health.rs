@@ -4,6 +4,9 @@
 use super::*;
 use ottla_testkit::wait::eventually;
 
+const LOW_DISK: &str = "cluster config --set ottla.disk.warning.free.bytes=1000000000000000000";
+const COMPACTED: &str = "were compacted before they were archived";
+
 /// Waits until the command exits with `code` and prints all of `words`.
 fn soon(bootstrap: &str, command: &str, code: i32, words: &[&str]) -> Result<String> {
     eventually(|| {
@@ -80,8 +83,8 @@ fn a_hole_is_a_loss_until_it_is_pruned_unless_it_is_older_than_the_archive() -> 
     soon(b, "backup verify", 0, &["is sound"]).map(drop)
 }
 
-#[test]
-fn records_that_a_low_disk_compacts_before_their_backup_are_a_loss() -> Result<()> {
+/// With `is_by_command`, a command backs up the compacted records before the brokers can.
+fn a_low_disk_compacts_records_before_their_backup(is_by_command: bool) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let [mount, away] = ["mount", "away"].map(|name| folder.path().join(name));
     let broker = Broker::start_ours(|settings| archiving(settings, mount.display()))?;
@@ -98,14 +101,69 @@ fn records_that_a_low_disk_compacts_before_their_backup_are_a_loss() -> Result<(
 
     std::fs::rename(&mount, &away)?;
     let end = client::watermarks(b, "t", 0)?.1;
-    let low = "cluster config --set ottla.disk.warning.free.bytes=1000000000000000000";
-    soon(b, low, 0, &[])?;
+    soon(b, LOW_DISK, 0, &[])?;
     until_true("other records go", || is_compacted_from(end))?;
+    if is_by_command {
+        soon(b, &format!("backup create {}", away.display()), 0, &[])?;
+        soon(
+            b,
+            &format!("backup verify {}", away.display()),
+            8,
+            &[COMPACTED],
+        )?;
+    }
     std::fs::rename(&away, &mount)?;
     let place = format!("t-0 at offsets {end}-");
     soon(b, "cluster health", 8, &["archive_missed_records", &place])?;
-    let cause = "were compacted before they were archived";
-    soon(b, "backup verify", 8, &[cause]).map(drop)
+    soon(b, "backup verify", 8, &[COMPACTED]).map(drop)
+}
+
+#[test]
+fn records_that_a_low_disk_compacts_before_their_backup_are_a_loss() -> Result<()> {
+    a_low_disk_compacts_records_before_their_backup(false)
+}
+
+#[test]
+fn a_backup_by_command_records_the_loss_that_the_brokers_would_have_found() -> Result<()> {
+    a_low_disk_compacts_records_before_their_backup(true)
+}
+
+#[test]
+fn a_mirror_has_missed_what_it_compacts_itself_and_not_what_its_source_has() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let [mount, away] = ["mount", "away"].map(|name| folder.path().join(name));
+    let source = Broker::start_ours(|it| it.with("log.cleaner.backoff.ms", 100))?;
+    let broker = Broker::start_ours(|settings| archiving(settings, mount.display()))?;
+    let (a, b) = (source.bootstrap(), broker.bootstrap());
+    client::create_topic(a, "t", 1, EAGER_COMPACTION)?;
+    until_true("the source compacts", || {
+        client::change(a, "t", 0, "a=1")?;
+        let records = client::read_to_end(a, "t", 0, &[])?;
+        Ok(records.first().is_some_and(|first| first.offset > 0))
+    })?;
+    let end = client::watermarks(a, "t", 0)?.1;
+    ottla(&format!("link create l --from {a} --topics t -b {b}"))?;
+    eventually(|| {
+        ensure!(client::watermarks(b, "t", 0)?.1 == end);
+        Ok(())
+    })?;
+    has_backup(b, "t")?;
+    is_archived(broker.settings())?;
+    soon(b, "backup verify", 0, &["is sound"])?;
+
+    std::fs::rename(&mount, &away)?;
+    soon(b, LOW_DISK, 0, &[])?;
+    until_true("the mirror compacts", || {
+        client::change(a, "t", 0, "a=1")?;
+        let first = client::read_to_end(b, "t", 0, &[])?
+            .first()
+            .map(|it| it.offset);
+        Ok(first > Some(end) && metric(broker.settings(), OVERRUNS)? > 0.0)
+    })?;
+    std::fs::rename(&away, &mount)?;
+    let place = format!("t-0 at offsets {end}-");
+    soon(b, "cluster health", 8, &["archive_missed_records", &place])?;
+    soon(b, "backup verify", 8, &[COMPACTED]).map(drop)
 }
 
 #[test]

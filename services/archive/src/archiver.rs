@@ -26,6 +26,7 @@ use ottla_store::Store;
 use parking_lot::Mutex;
 
 use crate::format::Topic;
+pub(crate) use coverage::facts_for_command;
 use pruner::Pruner;
 use share::{CopyJob, CopyRequest};
 use watcher::Watcher;

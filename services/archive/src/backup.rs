@@ -12,6 +12,7 @@ use ottla_coordinator::SHARE_STATE_TOPIC;
 use ottla_protocol::batch::BatchHeader;
 use ottla_protocol::types::TopicId;
 
+use crate::archiver::facts_for_command;
 use crate::catalog::{Catalog, Hole};
 use crate::format::Manifest;
 
@@ -177,7 +178,8 @@ pub fn create(
             );
         }
         goal.confirm_logs(cluster)?;
-        goal.record_losses(catalog, &BrokerFacts::default())?;
+        let facts = facts_for_command(catalog, &goal)?;
+        goal.record_losses(cluster, catalog, &facts)?;
         created.manifest = goal.manifest;
         created.errors = goal.errors;
         if !is_overtaken {

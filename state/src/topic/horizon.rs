@@ -41,11 +41,20 @@ impl Horizon {
         }
     }
 
-    fn attempt(
+    /// Returns the present bounds of the topics that answer, without waiting for a common time.
+    pub fn latest_bounds(
         brokers: &mut dyn Brokers,
         wanted: &dyn Fn(&TopicLayout) -> bool,
-    ) -> Result<Horizon, StateError> {
+    ) -> Result<Vec<(TopicLayout, Vec<Bounds>)>, StateError> {
         let leaders = Leaders::of(brokers, None)?;
+        Ok(Horizon::first_look(brokers, &leaders, wanted)?.topics)
+    }
+
+    fn first_look(
+        brokers: &mut dyn Brokers,
+        leaders: &Leaders,
+        wanted: &dyn Fn(&TopicLayout) -> bool,
+    ) -> Result<Horizon, StateError> {
         let all = leaders.topics();
         let mut horizon = Horizon::default();
         for topic in all.iter().filter(|topic| wanted(topic)) {
@@ -62,7 +71,17 @@ impl Horizon {
                 None => horizon.topics.push((topic.clone(), Vec::new())),
             }
         }
-        horizon.look(brokers, &leaders, CutPoint::Latest)?;
+        horizon.look(brokers, leaders, CutPoint::Latest)?;
+        Ok(horizon)
+    }
+
+    fn attempt(
+        brokers: &mut dyn Brokers,
+        wanted: &dyn Fn(&TopicLayout) -> bool,
+    ) -> Result<Horizon, StateError> {
+        let leaders = Leaders::of(brokers, None)?;
+        let all = leaders.topics();
+        let mut horizon = Horizon::first_look(brokers, &leaders, wanted)?;
         let clocks = || {
             horizon
                 .topics

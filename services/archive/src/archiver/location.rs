@@ -32,6 +32,13 @@ pub(super) struct BackupMarker {
     pub(super) coverage: Option<Coverage>,
 }
 
+impl BackupMarker {
+    pub(super) fn read(catalog: &Catalog) -> Outcome<BackupMarker> {
+        let bytes = catalog.store.get(BACKUP_MARKER, SIZE_BYTES_MAX)?;
+        Ok(serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default())
+    }
+}
+
 pub(super) struct ArchiveLocation {
     pub(super) catalog: Catalog,
     id: String,
@@ -48,15 +55,6 @@ impl ArchiveLocation {
 
     pub(super) fn check(&self) -> Outcome {
         Ok(Marker::archive(&self.id).check(&self.catalog.store)?)
-    }
-
-    pub(super) fn backup_marker(&self) -> Outcome<BackupMarker> {
-        let bytes = self
-            .catalog
-            .store
-            .get(BACKUP_MARKER, SIZE_BYTES_MAX)?
-            .unwrap_or_default();
-        Ok(serde_json::from_slice(&bytes).unwrap_or_default())
     }
 
     pub(super) fn announce(&self, backup_marker: &BackupMarker) -> Outcome {

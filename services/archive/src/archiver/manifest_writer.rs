@@ -11,7 +11,7 @@ use ottla_service::{Board, Context, CopyKind, Reporter};
 
 use super::coverage::Coverage;
 use super::location::{ArchiveLocation, BackupMarker};
-use super::{Shared, View, failure};
+use super::{Placement, Shared, View, failure};
 use crate::backup::{Goal, Task};
 use crate::format::{Manifest, left_out};
 use crate::parallel::in_parallel;
@@ -92,11 +92,16 @@ impl ManifestWriter {
             return Ok(());
         }
         let goal = &mut pending.goal;
-        goal.confirm_logs(&mut poll.shared.host.connect()?)?;
+        let mut cluster = poll.shared.host.connect()?;
+        goal.confirm_logs(&mut cluster)?;
         let coverage = pending.marker.coverage.as_ref().unwrap_or(poll.coverage);
         let usual = view.poll_interval() * USUAL_POLLS;
         let is_goal_old = self.taken.is_some_and(|at| elapsed(at) > usual);
-        goal.record_losses(&location.catalog, &coverage.facts(is_goal_old))?;
+        goal.record_losses(
+            &mut cluster,
+            &location.catalog,
+            &coverage.facts(is_goal_old),
+        )?;
         let manifest = &goal.manifest;
         location.check()?;
         match location.catalog.publish(manifest.clone()) {
@@ -143,7 +148,8 @@ impl Pending {
         let topics = view.topics();
         let mut cluster = poll.shared.host.connect()?;
         let mut goal = Goal::now(&mut cluster, &|topic| topics.contains(topic), true)?;
-        let coverage = poll.coverage.next(view, &goal, last);
+        let archived = view.partitions.iter().map(Placement::id);
+        let coverage = poll.coverage.next(archived, view.time_ms, &goal, last);
         let all = view.partitions.iter();
         let unsafe_epochs = all.filter_map(|one| Some((one.id(), one.unsafe_epoch?)));
         let unsafe_epochs = BTreeMap::from_iter(unsafe_epochs);
@@ -268,7 +274,6 @@ fn completeness(view: &View, lacks: &[String]) -> Outcome {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::archiver::Placement;
 
     #[test]
     fn a_backup_is_complete_without_a_topic_that_is_no_longer_archived() {

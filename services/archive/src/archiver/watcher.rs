@@ -130,7 +130,7 @@ impl ArchiveState {
             Some(location) => location.check().map(|()| location)?,
             None => Arc::new(ArchiveLocation::open(&shared.store, &view.cluster_id, id)?),
         };
-        self.marker = location.backup_marker()?;
+        self.marker = BackupMarker::read(&location.catalog)?;
         if is_new || self.marker.backup_ms > self.backup.time_ms {
             self.backup = location.catalog.last_intact(i64::MAX)?;
             shared.host.release(&self.backup.topics);

@@ -130,13 +130,17 @@ impl Goal {
         let mut trimmed = BTreeMap::new();
         for ((partition, replicas), marks) in (0..).zip(&layout.partitions).zip(&partitions) {
             let is_follower = |id: &&_| **id != replicas.leader && replicas.in_sync.contains(id);
-            let task = Task {
+            let mut task = Task {
                 topic: layout.name.clone(),
                 topic_id: layout.id,
                 partition,
                 replica: replicas.all.iter().find(is_follower).map(|id| id.0),
                 end: marks.end,
             };
+            // Only the leader tells how far it has compacted a mirror itself.
+            if self.has_been_mirror(task.of()) && self.is_compacted(&task) {
+                task.replica = None;
+            }
             if marks.start > 0 {
                 leaders.insert(task.at(), replicas.leader.0);
                 trimmed.insert(task.at(), marks.end);
