@@ -572,6 +572,43 @@ fn a_copy_with_its_own_retention_reports_a_truncation_that_a_trim_at_its_end_hid
 }
 
 #[test]
+fn a_restarted_link_reports_a_doubt_only_if_the_source_has_had_an_election() -> Result<()> {
+    let folders = [tempfile::tempdir()?, tempfile::tempdir()?];
+    let source = Broker::start(quick(Settings::new(folders[0].path())?))?;
+    let a = &source.bootstrap().to_owned();
+    ottla(a, "topic create t -p 1 -c cleanup.policy=compact,delete")?;
+    let source = Broker::start(source.stop()?)?;
+    let copy = Broker::start(quick(Settings::new(folders[1].path())?))?;
+    let b = &copy.bootstrap().to_owned();
+    let copies = |key: &str, end: i64| -> Result<()> {
+        ottla(a, &format!("produce t -k {key} v"))?;
+        eventually(|| {
+            ensure!(client::watermarks(b, "t", 0)? == (0, end));
+            Ok(())
+        })
+    };
+    ottla(b, &format!("link create l --from {a} --topics t"))?;
+    // The link stores the source's epoch before it fetches the second record.
+    copies("a", 1)?;
+    copies("b", 2)?;
+    ottla(b, "topic config t --set retention.ms=-1")?;
+
+    let stopped = copy.stop()?;
+    ottla(a, "topic trim t --before 2 --yes")?;
+    let copy = Broker::start(stopped)?;
+    copies("c", 3)?;
+    assert_eq!(gaps(b, "l")?, [""; 0]);
+
+    let stopped = copy.stop()?;
+    ottla(a, "topic trim t --before 3 --yes")?;
+    let _source = Broker::start(source.stop()?)?;
+    let _copy = Broker::start(stopped)?;
+    soon_has_problems(b, &["missed_records"])?;
+    assert_eq!(gaps(b, "l")?, ["t 0..3"]);
+    copies("d", 4)
+}
+
+#[test]
 fn markers_and_tombstones_that_compaction_took_first_are_not_missed_silently() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let source = Broker::start_ours(|it| quick(it).with("log.cleaner.backoff.ms", 20))?;

@@ -20,6 +20,7 @@ pub(crate) const MISSED_PREFIX: &str = "missed.";
 pub(crate) const FOLLOWED_PREFIX: &str = "followed.";
 pub const BEGAN_PREFIX: &str = "began.";
 pub(crate) const FIRST_FETCH_PREFIX: &str = "first.";
+pub(crate) const CHECKED_PREFIX: &str = "checked.";
 pub(crate) const LACKS_PREFIX: &str = "lacks.";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -79,6 +80,10 @@ pub struct Link {
     /// the source was compacted at the first one, a comma, and its time. Keyed by the local topic
     /// id, a dot, and the partition.
     pub first_fetches: Keys,
+    /// For each partition whose copy may keep records that its source removes: a leader epoch in
+    /// which the source continued the copy, a comma, and the source's log start offset then. Keyed
+    /// like `first_fetches`.
+    pub checked: Keys,
     /// `topics`, compiled when it is first needed.
     pub pattern: OnceLock<Result<Regex, regex::Error>>,
 }
@@ -110,6 +115,7 @@ impl Link {
             followed: below(FOLLOWED_PREFIX),
             began: below(BEGAN_PREFIX),
             first_fetches: below(FIRST_FETCH_PREFIX),
+            checked: below(CHECKED_PREFIX),
             pattern: OnceLock::new(),
         }
     }

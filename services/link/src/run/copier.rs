@@ -64,6 +64,8 @@ struct Copier {
     /// Whether the last response was cut off by its size limits. Partitions without records in it
     /// are then only waiting for their turn.
     is_response_full: bool,
+    /// The earliest time of the next attempt to store the source's leader epochs.
+    save_at: Instant,
 }
 
 struct CopierJob {
@@ -107,6 +109,7 @@ impl CopierJob {
         let connect = || Copier::connect(&self.run, link, &self.remote);
         let mut copier = self.copier.take().map_or_else(connect, Ok)?;
         copier.copy_once(link, share)?;
+        copier.save_checks(link, share);
         let delay = match link.state {
             State::Following if copier.states.is_empty() => POLL,
             State::Following => Duration::ZERO,
@@ -146,6 +149,7 @@ impl Copier {
             round: link.round,
             asked_ms: 0,
             is_response_full: false,
+            save_at: now(),
         })
     }
 

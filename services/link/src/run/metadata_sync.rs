@@ -19,12 +19,12 @@ use ottla_client::topics;
 use ottla_platform::{elapsed, now};
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::messages::describe_configs_response::DescribeConfigsResult;
-use ottla_protocol::types::BrokerId;
+use ottla_protocol::types::{BrokerId, TopicId};
 use ottla_service::{Context, Failure, FailureKind, Job, JobHandle, Next, pick_owner};
 
 use super::Run;
 use crate::admin::stored;
-use crate::definition::{BEGAN_PREFIX, FOLLOWED_PREFIX, Keys, Link, State, mark};
+use crate::definition::{BEGAN_PREFIX, CHECKED_PREFIX, FOLLOWED_PREFIX, Keys, Link, State, mark};
 use crate::layout::{Layout, LocalTopic, Topic};
 use crate::report::{Line, Round, failed};
 use crate::{follow, gaps};
@@ -229,6 +229,13 @@ impl MetadataSync<'_> {
             self.records
                 .extend(gone.map(|name| (format!("{prefix}{name}"), None)));
         }
+        let is_purged = |key: &&String| {
+            let id = key.split('.').next().and_then(TopicId::parse);
+            id.is_some_and(|id| self.run.node.is_purged(id))
+        };
+        let purged = link.checked.keys().filter(is_purged);
+        let purged = Vec::from_iter(purged.map(|key| (format!("{CHECKED_PREFIX}{key}"), None)));
+        self.records.extend(purged);
         for some in std::mem::take(&mut self.records).chunks(RECORDS_PER_REQUEST) {
             let change = || stored::change(&mut self.here, &link.name, some.to_vec());
             self.run.write(change)?;

@@ -5,23 +5,28 @@
 //! before anything is written. After a failure or in a new leader epoch, the source must also still
 //! continue the copy, because a truncated log may have grown again since. A copy has leader epochs
 //! of its own, so its batches are the first evidence. Findings are stored in the cluster metadata
-//! before copying continues, because retention removes the evidence.
+//! before copying continues, because retention removes the evidence. The source's leader epoch is
+//! stored there too, so that a restart alone leaves no doubt.
 
 use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::At;
 use ottla_client::error::{Error, Outcome, Reason};
 use ottla_client::mirror::BatchRange;
-use ottla_platform::wall_ms;
-use ottla_protocol::continuity::{self, Comparison, Continuity, Evidence, Position};
+use ottla_platform::{now, wall_ms};
+use ottla_protocol::continuity::{self, Comparison, Continuity, Epochs, Evidence, Position};
 use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_service::Failure;
 
-use super::{Copier, ONE_BATCH, all_on, has_own_retention};
+use super::{Copier, ONE_BATCH, Share, all_on, has_own_retention};
 use crate::admin::stored;
 use crate::compare::batches;
-use crate::definition::{FIRST_FETCH_PREFIX, Link, MISSED_PREFIX, STOPPED_PREFIX, State};
+use crate::definition::{
+    CHECKED_PREFIX, FIRST_FETCH_PREFIX, Link, MISSED_PREFIX, STOPPED_PREFIX, State,
+};
 use crate::gaps::{self, Gap, Missed};
 use crate::layout::{Layout, Leader, LocalTopic, stored_stop};
 use crate::report::{Health, Progress, failed, retrying};
@@ -29,6 +34,9 @@ use crate::run::losses;
 
 /// A link that has had no response from the source for this long counts as interrupted.
 const INTERRUPTION_MS: i64 = 10_000;
+/// Copying needs no controller, so it must not wait for one in every step.
+const SAVE_RETRY: Duration = Duration::from_secs(60);
+const KEYS_PER_REQUEST: usize = 500;
 
 pub(super) struct CheckFailure(pub(super) Failure);
 
@@ -69,7 +77,9 @@ impl Copier {
         };
         let known = self.run.note(at, |one| one.checked).flatten();
         let known = known.filter(|known| known.end.0 >= end);
-        match self.continuity(at, leader, known, &range)? {
+        let saved = known.is_none().then(|| saved_check(link, at, topic));
+        let saved = saved.flatten();
+        match self.continuity(at, leader, known, saved, &range)? {
             Continuity::Continues => {}
             Continuity::LeaderBehind => {
                 let cause =
@@ -85,7 +95,7 @@ impl Copier {
                 losses::store(&*self.run.node, &mut self.here, &gap)?;
             }
             Continuity::Gap(_) => {}
-            Continuity::Unknown => self.note_doubt(link, at, topic, known, &range)?,
+            Continuity::Unknown => self.store_doubt(link, at, topic, known.or(saved), &range)?,
         }
         self.note_checked(at, leader, &range);
         self.check_retention(link, at, topic, &range)?;
@@ -95,9 +105,10 @@ impl Copier {
         Ok(range)
     }
 
-    /// Reports that nothing rules out a truncation. Copying goes on, because retention and
-    /// compaction also remove the evidence from logs that were never truncated.
-    fn note_doubt(
+    /// Stores the offsets at which nothing rules out a truncation as a gap. Copying goes on,
+    /// because retention and compaction also remove the evidence from logs that were never
+    /// truncated.
+    fn store_doubt(
         &mut self,
         link: &Link,
         at: &At,
@@ -105,24 +116,47 @@ impl Copier {
         known: Option<Position>,
         range: &BatchRange,
     ) -> Outcome {
-        let end = range.from;
-        let keeps_more = has_own_retention(link, topic);
-        // The source has had an election since the last check, and has removed these offsets.
-        let removed = known.map(|known| known.start.0..range.log_start_offset);
-        if let Some(offsets) = removed.filter(|offsets| keeps_more && !offsets.is_empty()) {
+        // A copy that follows the source's retention needs no record below the source's start.
+        let from = match has_own_retention(link, topic) {
+            true => known.map_or(0, |known| known.start.0.min(range.log_start_offset)),
+            false => range.log_start_offset,
+        };
+        let own_start = self.run.node.log_start_offset(topic.id, at.1);
+        let offsets = from.max(own_start.unwrap_or(0))..range.from;
+        if !offsets.is_empty() {
             let gap = gap(at, topic, Missed::Replacements, offsets);
-            return losses::store(&*self.run.node, &mut self.here, &gap).map(drop);
-        }
-        let has_records = self.run.node.log_start_offset(topic.id, at.1) < Some(end);
-        if has_records && (keeps_more || range.log_start_offset < end) {
-            let doubt = format!(
-                "{}-{} may differ from the source below offset {end}, where no record is left to \
-                 compare",
-                at.0, at.1
-            );
-            self.note_loss(at, topic, "unverified", &doubt)?;
+            losses::store(&*self.run.node, &mut self.here, &gap)?;
         }
         Ok(())
+    }
+
+    /// Stores each new leader epoch of the source, for the copies that have a [`saved_check`].
+    pub(super) fn save_checks(&mut self, link: &Link, share: &Share) {
+        if now() < self.save_at {
+            return;
+        }
+        let change = |(at, topic): (&At, &Arc<LocalTopic>)| {
+            let saved = saved_check(link, at, topic)?;
+            let checked = self.run.note(at, |one| one.checked)??;
+            let epoch = checked.checked_in?;
+            (saved.checked_in != Some(epoch)).then(|| {
+                let key = format!("{CHECKED_PREFIX}{}.{}", topic.id, at.1);
+                (key, Some(format!("{},{}", epoch.0, checked.start.0)))
+            })
+        };
+        let changes = Vec::from_iter(share.iter().filter_map(change));
+        for some in changes.chunks(KEYS_PER_REQUEST) {
+            if let Err(error) = stored::change(&mut self.here, &link.name, some.to_vec()) {
+                let cause = error.summary();
+                tracing::debug!(
+                    link = link.name,
+                    cause,
+                    "could not store the source's epochs"
+                );
+                self.save_at = now() + SAVE_RETRY;
+                return;
+            }
+        }
     }
 
     fn note_checked(&mut self, at: &At, leader: Leader, range: &BatchRange) {
@@ -138,19 +172,21 @@ impl Copier {
         self.run.note(at, |one| one.checked = Some(checked));
     }
 
-    /// Asks for more evidence until it decides. `known` is the result of this broker's last check.
+    /// Asks for more evidence until it decides. `known` is the result of this broker's last check,
+    /// and `saved` that of an earlier one, if there is no other.
     fn continuity(
         &mut self,
         at: &At,
         leader: Leader,
         known: Option<Position>,
+        saved: Option<Position>,
         range: &BatchRange,
     ) -> Outcome<Continuity> {
         let end = range.from;
         let epoch = LeaderEpoch(leader.epoch);
         let mut copy = Position {
             end: Offset(end),
-            ..known.unwrap_or_default()
+            ..known.or(saved).unwrap_or_default()
         };
         // The source has not refused the fetch offset as beyond its end.
         let mut log = Evidence {
@@ -184,6 +220,11 @@ impl Copier {
         }
         if let Some(epoch) = copy.epoch().filter(|_| is_open(&log)) {
             log.epochs = self.source.end_of_epoch(self.broker, at, epoch)?;
+            // The copy may have got records in a later epoch than the saved one.
+            let answer = continuity::check(&copy, &log);
+            if saved.is_some() && matches!(answer, Continuity::Diverged { .. }) {
+                log.epochs = Epochs::Unknown;
+            }
         }
         Ok(continuity::check(&copy, &log))
     }
@@ -379,6 +420,21 @@ impl Copier {
     fn store(&mut self, key: String, value: String) -> Outcome {
         stored::change(&mut self.here, &self.run.name, [(key, Some(value))])
     }
+}
+
+/// Returns what [`Copier::save_checks`] has stored, or else the source's first epoch. Only a copy
+/// whose last batch may outlive that of the source needs it.
+fn saved_check(link: &Link, at: &At, topic: &LocalTopic) -> Option<Position> {
+    if topic.delete_retention_ms().is_none() && !has_own_retention(link, topic) {
+        return None;
+    }
+    let value = link.checked.get(&format!("{}.{}", topic.id, at.1));
+    let (epoch, start) = value.map_or("0,0", String::as_str).split_once(',')?;
+    Some(Position {
+        start: Offset(start.parse().ok()?),
+        checked_in: Some(LeaderEpoch(epoch.parse().ok()?)),
+        ..Position::default()
+    })
 }
 
 fn gap(at: &At, topic: &LocalTopic, missed: Missed, offsets: Range<i64>) -> Gap {
