@@ -192,6 +192,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} lacks a store that other brokers have"
           runbook: "`ottla cluster health` names the keys. Set them as on the other brokers, and restart the broker."
+      - alert: OttlaHoldsUnreleased
+        expr: ottla_health_problems{problem="holds_unreleased"} > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "The logs of {{ $labels.instance }} cannot shrink, because it lacks a store that other brokers have"
+          runbook: "Set `ottla.archive.url` and `ottla.table.url` as on the other brokers, and restart the broker."
       - alert: OttlaHoldsUnserved
         expr: max by (job) (ottla_health_problems{problem="holds_unserved"}) > 0
         for: 15m

@@ -227,6 +227,11 @@ kinds! {
         | "{count} topics have ottla.table, but this broker writes no tables"
         "set ottla.table.url on every broker, and restart them; until then this broker's retention \
          and compaction wait for these tables";
+    HOLDS_UNRELEASED "holds_unreleased" Degraded
+        "The log of 1 topic cannot shrink, because this broker cannot see its archive or table"
+        | "The logs of {count} topics cannot shrink, because this broker cannot see their archive \
+           or tables"
+        "set ottla.archive.url and ottla.table.url on this broker as on the others, and restart it";
     HOLDS_UNSERVED "holds_unserved" Degraded
         "Retention and compaction wait for a copy that no running broker is known to write"
         | "Retention and compaction wait for {count} copies that no running broker is known to \

@@ -15,6 +15,9 @@ use crate::broker::Broker;
 
 /// The maximum number of different hints in the next step of one problem.
 const HINTS_MAX: usize = 3;
+/// How long a broker without a store may keep records that are due for removal. A rolling restart
+/// that adds the store's URL reaches every broker sooner.
+const HELD_BACK_MAX_MS: i64 = 60 * 60 * 1_000;
 
 pub(super) fn problems(broker: &Broker, image: &MetadataImage, now: Instant) -> Vec<Problem> {
     let mut findings = broker.copies.findings(now);
@@ -22,6 +25,7 @@ pub(super) fn problems(broker: &Broker, image: &MetadataImage, now: Instant) -> 
     let of_kinds = COPY_KINDS.iter().map(|kind| of_progress(*kind, &findings));
     let mut problems = Vec::from_iter(of_kinds.flatten());
     problems.extend(losses::problems(&missed_in(&findings, image)));
+    problems.extend(unreleased_holds(broker, image));
     problems.extend(health::STORE_NOT_CONFIGURED.of(missing_keys(broker, image)));
     problems.extend(tables_without_url(broker, image));
     problems
@@ -141,6 +145,26 @@ fn missing_keys(broker: &Broker, image: &MetadataImage) -> impl Iterator<Item = 
     let keys = keys.into_iter();
     keys.filter(move |(service, _)| lacks_store(broker, image, *service))
         .map(|(_, key)| key.to_owned())
+}
+
+/// A broker without a store never learns how far the copies have come, so its logs only grow.
+fn unreleased_holds(broker: &Broker, image: &MetadataImage) -> Option<Problem> {
+    let lacks_archive = lacks_store(broker, image, Service::Archive);
+    let lacks_tables = lacks_store(broker, image, Service::Tables);
+    if !lacks_archive && !lacks_tables {
+        return None;
+    }
+    let due_ms = broker.clock.wall_ms() - HELD_BACK_MAX_MS;
+    let partitions = broker.replicas.partitions.all();
+    let names = partitions.iter().filter_map(|partition| {
+        let topic = image.topics.visible_by_id(partition.topic_id)?;
+        partition.held_back_since_ms().filter(|ms| *ms < due_ms)?;
+        let guards = partition.guards().ok()?;
+        let is_held =
+            lacks_archive && guards.archive.is_some() || lacks_tables && guards.table.is_some();
+        is_held.then(|| topic.name.to_string())
+    });
+    health::HOLDS_UNRELEASED.of(BTreeSet::from_iter(names))
 }
 
 fn tables_without_url(broker: &Broker, image: &MetadataImage) -> Option<Problem> {

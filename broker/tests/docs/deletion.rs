@@ -61,7 +61,8 @@ The backups of release 0.2.0 have no leader epochs and release nothing. During a
 the upgraded brokers therefore wait until the broker with the lowest id is upgraded too.
 
 If no running broker can release a hold, `ottla cluster health` reports `holds_unserved` and names
-the command that ends it.
+the command that ends it. A broker that lacks the URL which others have cannot release its holds.
+Health reports `holds_unreleased` once they have delayed its retention or compaction for an hour.
 ";
 
 fn removal(reason: Reason) -> &'static str {

@@ -15,6 +15,8 @@ pub struct GuardedLog {
     /// takes effect once it is checkpointed. A truncation cancels it, because other records then
     /// get those offsets.
     pub(super) requested_start: Offset,
+    /// Since when a hold that has released nothing has kept records that are due for removal.
+    pub(super) held_back_since_ms: Option<i64>,
 }
 
 impl GuardedLog {
@@ -23,6 +25,7 @@ impl GuardedLog {
         Box::new(GuardedLog {
             log,
             requested_start,
+            held_back_since_ms: None,
         })
     }
 

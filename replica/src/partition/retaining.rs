@@ -61,6 +61,31 @@ fn tombstones_from(
     Ok(forced.map_or(cleared_to, |it| it.log_start_offset.max(cleared_to)))
 }
 
+/// Whether retention or compaction would have work in this replica if it had no hold. A follower's
+/// retention does not count, because it adopts its leader's log start offset.
+fn has_removable(
+    inner: &mut Inner,
+    config: &TopicConfig,
+    now_ms: i64,
+) -> Result<bool, PartitionError> {
+    let retention = retention_of(config);
+    let expires = config.cleanup_policy.delete && inner.state.is_led_here();
+    let high_watermark = inner.state.high_watermark();
+    if inner.is_retained_by_tier() {
+        let index = inner.tier.as_ref().map(|tier| &tier.index);
+        let index = index.filter(|index| expires && index.objects > 0);
+        return Ok(index.is_some_and(|index| {
+            retention.is_too_old(index.oldest_ms, now_ms)
+                || retention.is_exceeded_without(index.size_bytes, index.oldest_bytes)
+        }));
+    }
+    let log = inner.log_mut()?;
+    let start = log.local_log_start_offset();
+    let is_dirty = log.active_segment_base() > Some(start.max(log.compacted_to()));
+    Ok(config.cleanup_policy.compact && is_dirty
+        || expires && log.exceeding(&retention, high_watermark, now_ms)? > start)
+}
+
 fn reason_of(inner: &Inner) -> Reason {
     match inner.state.is_led_here() {
         true => Reason::Retention,
@@ -82,7 +107,11 @@ impl Partition {
             let reason = reason_of(inner);
             let mut guards = self.guards_of(inner);
             let high_watermark = inner.state.high_watermark();
+            let holds_all = [guards.archive, guards.table].contains(&Some(Offset::ZERO));
+            let is_held_back = holds_all && has_removable(inner, &config, now_ms)?;
             let log = inner.log_mut()?;
+            let since_ms = log.held_back_since_ms.unwrap_or(now_ms);
+            log.held_back_since_ms = is_held_back.then_some(since_ms);
             let start = log.local_log_start_offset();
             let most = decide(reason, start..high_watermark, guards);
             log.requested_start = Offset::ZERO;
@@ -119,6 +148,16 @@ impl Partition {
                 is_guarded,
             })
         })
+    }
+
+    /// Returns since when each retention check has found records that are due for retention or
+    /// compaction, while a hold has released nothing of this log.
+    pub fn held_back_since_ms(&self) -> Option<i64> {
+        let since_ms = self.with_lock_timeout(|inner, effects| {
+            effects.found_nothing = true;
+            Ok(inner.log_mut()?.held_back_since_ms)
+        });
+        since_ms.ok().flatten()
     }
 
     /// Records the result of a completed scan of a segment's timestamps.

@@ -159,6 +159,44 @@ fn a_broker_reports_the_stores_that_only_its_peers_have() {
 }
 
 #[test]
+fn a_broker_without_its_peers_archive_is_degraded_once_it_has_long_kept_expired_records() {
+    let test = TestBroker::new();
+    let topics = ["expired", "just-expired", "kept"];
+    for topic in topics {
+        test.create_topic(topic, 1);
+        test.configure(topic, "retention.ms", "-1");
+        test.append(topic, 0, &[b"a"]);
+        test.sync(topic, 0);
+    }
+    test.apply_records(&[MetadataRecord::Services {
+        broker_id: BrokerId(7),
+        services: BrokerServices {
+            archive: ServiceState::On,
+            ..BrokerServices::default()
+        },
+    }]);
+    let check_retention = |now_ms| {
+        for topic in topics {
+            let check = test.partition(topic, 0).expire(None, now_ms).unwrap();
+            assert!(check.expired.is_none(), "{topic}");
+        }
+    };
+    let now_ms = test.broker.clock.wall_ms();
+    test.configure("expired", "retention.bytes", "0");
+    check_retention(now_ms - HELD_BACK_MAX_MS - 1);
+    test.configure("just-expired", "retention.bytes", "0");
+    check_retention(now_ms);
+    let remark = "store_not_configured: ottla.archive.url";
+    assert_eq!(found(&test), ["holds_unreleased: expired", remark]);
+    let problem = &later(&test)[0];
+    assert!(!problem.is_remark() && problem.is(health::HOLDS_UNRELEASED));
+
+    test.configure("expired", "retention.bytes", "-1");
+    check_retention(now_ms);
+    assert_eq!(found(&test), [remark]);
+}
+
+#[test]
 fn a_broker_without_a_url_names_the_topics_that_have_tables() {
     let test = TestBroker::new();
     test.create_topic("plain", 1);
