@@ -167,6 +167,39 @@ fn a_mirror_has_missed_what_it_compacts_itself_and_not_what_its_source_has() -> 
 }
 
 #[test]
+fn the_first_records_of_a_mirror_are_due_from_where_its_link_began() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let [mount, away] = ["mount", "away"].map(|name| folder.path().join(name));
+    let source = Broker::start_ours(|it| it)?;
+    let broker = Broker::start_ours(|settings| archiving(settings, mount.display()))?;
+    let (a, b) = (source.bootstrap(), broker.bootstrap());
+    client::create_topic(b, "own", 1, &[])?;
+    has_backup(b, "own")?;
+    std::fs::rename(&mount, &away)?;
+
+    client::create_topic(a, "t", 1, &[])?;
+    client::change(a, "t", 0, "a=0 b=1 c=2")?;
+    ottla(&format!("topic trim t --before 1 --yes -b {a}"))?;
+    ottla(&format!("link create l --from {a} --topics t -b {b}"))?;
+    let has_offsets = |expected| {
+        eventually(|| {
+            ensure!(client::watermarks(b, "t", 0)? == expected);
+            Ok(())
+        })
+    };
+    has_offsets((1, 3))?;
+    // After a gap, the mirror's log start offset does not wait for the archive.
+    ottla(&format!("link pause l -b {b}"))?;
+    client::change(a, "t", 0, "d=3 e=4")?;
+    ottla(&format!("topic trim t --before 4 --yes -b {a}"))?;
+    ottla(&format!("link resume l -b {b}"))?;
+    has_offsets((4, 5))?;
+    std::fs::rename(&away, &mount)?;
+    let words = ["archive_missed_records", "t-0 at offsets 1-3"];
+    soon(b, "cluster health", 8, &words).map(drop)
+}
+
+#[test]
 fn backups_are_overdue_while_the_store_hangs() -> Result<()> {
     let silent = std::net::TcpListener::bind("127.0.0.1:0")?;
     let port = silent.local_addr()?.port();

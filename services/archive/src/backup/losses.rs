@@ -127,9 +127,13 @@ impl Goal {
         for part in arrange(of, &names, now.generation, from..from) {
             let Range { start, end } = *part.offsets();
             match part {
-                // A link or a restore begins a log at its source's start.
-                Part::Hole(_) if start == 0 && was_mirror => {}
                 Part::Hole(hole) if hole.cause == Cause::Removed => {
+                    // A link or a restore begins a log at its source's start.
+                    let first_due = self.bounds.get(&of).and_then(|bounds| bounds.first_due);
+                    let start = match start == 0 && was_mirror {
+                        true => first_due.unwrap_or(end),
+                        false => start,
+                    };
                     found.push(self.missed(task, start..end.min(now.start), MissedCause::Removed));
                 }
                 Part::Object(object) if may_be_compacted && start < now.end => {
