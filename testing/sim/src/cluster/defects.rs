@@ -151,6 +151,8 @@ pub enum Defect {
     BackupsAreNotConfirmed,
     /// The manifests do not record that a backup has found a log truncated.
     TruncationsAreForgotten,
+    /// A log whose start has moved back stays in its first generation of objects.
+    EarlierStartsAreIgnored,
     /// The brokers' health reports list no losses.
     HealthOmitsLosses,
     /// A log table does not store the offsets that it has missed.
@@ -234,11 +236,12 @@ impl Defect {
         Defect::TheBudgetIsIgnored,
     ];
     /// The defects that the [`super::copies`] simulation detects.
-    pub const FOR_COPIES: [Defect; 13] = [
+    pub const FOR_COPIES: [Defect; 14] = [
         Defect::HoldsIgnoreTruncations,
         Defect::LinksDeleteWithoutWaiting,
         Defect::BackupsAreNotConfirmed,
         Defect::TruncationsAreForgotten,
+        Defect::EarlierStartsAreIgnored,
         Defect::HealthOmitsLosses,
         Defect::TablesForgetLosses,
         Defect::VerifyOverlooksLosses,

@@ -44,6 +44,10 @@ pub(super) fn restrict(scenario: &mut Scenario) {
     if scenario.failover.is_some() {
         scenario.has_deletions = false;
         scenario.pauses_tables = false;
+        // A planned failover holds the producers too.
+        if let Some(overthrow) = &mut scenario.overthrow {
+            overthrow.follows_trim = false;
+        }
     }
     // A low disk purges a deleted topic.
     if scenario.has_deletions {

@@ -42,11 +42,14 @@ pub(super) fn scenario_for(defect: Defect) -> Scenario {
             };
             scenario.overthrow = Some(Overthrow::default());
         }
-        Defect::BackupsAreNotConfirmed | Defect::TruncationsAreForgotten => {
+        Defect::BackupsAreNotConfirmed
+        | Defect::TruncationsAreForgotten
+        | Defect::EarlierStartsAreIgnored => {
             topic = unclean_topic();
             scenario.overthrow = Some(Overthrow {
                 meets_backup: defect == Defect::BackupsAreNotConfirmed,
                 is_reversed: defect == Defect::TruncationsAreForgotten,
+                follows_trim: defect == Defect::EarlierStartsAreIgnored,
             });
         }
         Defect::LinksDeleteWithoutWaiting => {
@@ -145,23 +148,45 @@ pub(super) fn apply_to_archive(
     request: &Request,
 ) -> Response {
     let response = apply_to_store(defect, objects, request);
-    if defect == Some(Defect::TruncationsAreForgotten)
-        && request.path.starts_with("manifests/")
+    let edit: fn(&mut Manifest, &Objects) = match defect {
+        Some(Defect::TruncationsAreForgotten) => |manifest, _| manifest.diverged.clear(),
+        Some(Defect::EarlierStartsAreIgnored) => keep_first_generations,
+        _ => return response,
+    };
+    if request.path.starts_with("manifests/")
         && matches!(request.operation, Operation::Put(_))
-        && let Some(json) = objects.get_mut(&request.path)
+        && let Some(json) = objects.get(&request.path)
     {
-        *json = without_truncations(json).expect("the manifest is intact");
+        let (mut manifest, cluster_id) = decode_manifest(json).expect("the manifest is intact");
+        edit(&mut manifest, objects);
+        let json = manifest.encode(&cluster_id).expect("a manifest is JSON");
+        objects.insert(request.path.clone(), Bytes::from(json));
     }
     response
 }
 
-fn without_truncations(json: &[u8]) -> Option<Bytes> {
+/// Returns a manifest and the id of its cluster.
+fn decode_manifest(json: &[u8]) -> Option<(Manifest, String)> {
     let file: Value = serde_json::from_slice(json).ok()?;
     let cluster_id = file["cluster_id"].as_str()?;
     let time_ms = file["manifest"]["time_ms"].as_i64()?;
-    let mut manifest = Manifest::decode(json, cluster_id, time_ms).ok()?;
-    manifest.diverged.clear();
-    manifest.encode(cluster_id).ok().map(Bytes::from)
+    let manifest = Manifest::decode(json, cluster_id, time_ms).ok()?;
+    Some((manifest, cluster_id.to_owned()))
+}
+
+/// Resets the generation of each partition that starts lower than in a stored manifest.
+fn keep_first_generations(manifest: &mut Manifest, objects: &Objects) {
+    let stored = objects.iter().filter(|it| it.0.starts_with("manifests/"));
+    let stored = stored.filter_map(|(_, json)| decode_manifest(json));
+    for earlier in stored.flat_map(|(stored, _)| stored.topics) {
+        for topic in manifest.topics.iter_mut().filter(|it| it.id == earlier.id) {
+            for (marks, before) in topic.partitions.iter_mut().zip(&earlier.partitions) {
+                if marks.start < before.start {
+                    marks.generation = 0;
+                }
+            }
+        }
+    }
 }
 
 pub(super) fn apply_to_tables(

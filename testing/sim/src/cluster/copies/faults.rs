@@ -9,6 +9,7 @@ use ottla_storage::disk::memory::Crash;
 use ottla_store::fake::{Fault, Faults};
 use rand::Rng as _;
 
+use super::operator::Operator;
 use super::oracle::Side;
 use super::scenario::{RETENTION_MS, unclean_topic};
 use super::site::{BROKERS, WARNING_BYTES};
@@ -20,6 +21,8 @@ const FAULT_PHASE: Duration = Duration::from_secs(24);
 const SECOND: Duration = Duration::from_secs(1);
 /// How long the follower is down before an unclean election. A backup is written meanwhile.
 const LAG: Duration = Duration::from_millis(5_500);
+/// How much longer it is down after a trim. A backup records the trim meanwhile.
+const TRIM_LAG: Duration = Duration::from_secs(5);
 /// How long the first leader is down after it. The new leader reuses its offsets meanwhile.
 const ABSENCE: Duration = Duration::from_secs(8);
 /// The index of the broker that gets other settings. It is the lowest, which writes the manifests.
@@ -35,6 +38,9 @@ enum Aimed {
         is_leader: bool,
     },
     SlowBackup,
+    HoldProducers(bool),
+    /// Deletes all records of the unclean topic.
+    Trim,
     StartBoth,
 }
 
@@ -104,8 +110,15 @@ impl Run {
             script.push((now + self.some_seconds(0, 8), Aimed::OddBroker));
         }
         if let Some(overthrow) = scenario.overthrow {
-            let election = now + self.some_seconds(1, 5) + LAG;
+            let mut election = now + self.some_seconds(1, 5) + LAG;
             script.push((election - LAG, Aimed::Stop { is_leader: false }));
+            if overthrow.follows_trim {
+                // No record follows the hole, so no batch is left to compare.
+                script.push((election - SECOND / 2, Aimed::HoldProducers(true)));
+                script.push((election, Aimed::Trim));
+                election += TRIM_LAG;
+                script.push((election, Aimed::HoldProducers(false)));
+            }
             if overthrow.meets_backup {
                 script.push((election - 2 * SECOND, Aimed::SlowBackup));
             }
@@ -167,6 +180,8 @@ impl Run {
                 let third = (0..BROKERS as usize).find(|at| ![leader, follower].contains(at));
                 self.start_operator(move |it| it.back_up_slowly(third.unwrap_or(0)));
             }
+            (Aimed::HoldProducers(holds), _) => self.shared.control.lock().holds_producers = holds,
+            (Aimed::Trim, _) => self.start_operator(Operator::trim_unclean_topic),
             (Aimed::StartBoth, Some(Replicas { leader, follower })) => {
                 let east = &mut self.sites[0];
                 east.world.machines[leader].off_until = Duration::ZERO;

@@ -35,6 +35,9 @@ pub(super) struct Overthrow {
     pub(super) meets_backup: bool,
     /// A second election brings the first leader's log back.
     pub(super) is_reversed: bool,
+    /// The first leader's log is trimmed at its end and backed up, so the election moves the log
+    /// start back into a hole of the archive.
+    pub(super) follows_trim: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -121,6 +124,7 @@ impl Scenario {
         let overthrow = Overthrow {
             meets_backup: rng.random_bool(0.5),
             is_reversed: rng.random_ratio(1, 3),
+            follows_trim: seed % 16 == 13,
         };
         let mut scenario = Scenario {
             topics,

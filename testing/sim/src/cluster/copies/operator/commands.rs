@@ -23,7 +23,7 @@ use super::reads::find_topic_id;
 use super::{Command, Operator, TIMEOUT, addresses, table_setting};
 use crate::cluster::copies::defects::SLOW_BACKUP;
 use crate::cluster::copies::host::client_options;
-use crate::cluster::copies::oracle::{Archive, Finding, Side, Topic, Trim, Verdict};
+use crate::cluster::copies::oracle::{Archive, Finding, Place, Side, Topic, Trim, Verdict};
 use crate::cluster::copies::scenario::{RETENTION_MS, unclean_topic};
 use crate::cluster::copies::site::RESTORED;
 
@@ -136,17 +136,26 @@ impl Operator {
             true => Before::End,
             false => Before::TimeMs(self.shared.now_ms() - RETENTION_MS / 2),
         };
+        self.trim_partition(side, (topic.name, partition), before)
+    }
+
+    pub(crate) fn trim_unclean_topic(&mut self) -> Verdict {
+        let trimmed = self.trim_partition(Side::East, (unclean_topic().name, 0), Before::End);
+        self.note_outcome("trims before an unclean election", trimmed)
+    }
+
+    fn trim_partition(&mut self, side: Side, place: Place, before: Before) -> Verdict {
+        let (name, partition) = place;
         let mut cluster = self.connect(side)?;
-        let leaders = cluster.leaders(&BTreeSet::from([topic.name.to_owned()]))?;
-        let partitions = BTreeSet::from([(topic.name.to_owned(), partition)]);
+        let leaders = cluster.leaders(&BTreeSet::from([name.to_owned()]))?;
+        let partitions = BTreeSet::from([(name.to_owned(), partition)]);
         let mut cuts = trim::plan(&mut cluster, &leaders, &partitions, before)?;
         for cut in cuts.values() {
-            let name = topic.name;
             let offset = cut.new_start;
             self.note(format!("trims {name}-{partition} in {side} below {offset}"));
             self.shared.oracle.lock().events.trims.push(Trim {
                 side,
-                place: (name, partition),
+                place,
                 offset,
                 time_ms: self.shared.now_ms(),
             });
