@@ -471,6 +471,7 @@ fn every_copy_has_each_committed_record_or_reports_its_loss() {
         ("long outages of the stores", 1),
         ("unmounted stores", 1),
         ("broker crashes", 4),
+        ("runs with early faults", 1),
         ("records that a copy has missed", 1),
         ("losses acknowledged", 1),
     ];

@@ -15,8 +15,10 @@
 //! - A topic is undeleted after another one has had its name. Here no deleted name is used again.
 //! - A copy's own retention is lost when its source's retention changes; see [`restrict`].
 //! - An archive keeps the deleted keys and all objects of a compacted topic. Here that is no leak.
-//! - The first records of a copy, and the last records of a purged topic, may be missed without a
-//!   report. Here the faults begin when every copy has records, and only the final cleanup purges.
+//! - The last records of a purged topic may be missed without a report. Here only the final cleanup
+//!   purges.
+//! - So may the first records of a mirror that is promoted before its first backup; see
+//!   [`restrict`].
 //!
 //! The oracle could not tell which records are due in these cases:
 //!
@@ -44,6 +46,8 @@ pub(super) fn restrict(scenario: &mut Scenario) {
     if scenario.failover.is_some() {
         scenario.has_deletions = false;
         scenario.pauses_tables = false;
+        // A promoted mirror does not know where its link began.
+        scenario.has_early_faults = false;
         // A planned failover holds the producers too.
         if let Some(overthrow) = &mut scenario.overthrow {
             overthrow.follows_trim = false;

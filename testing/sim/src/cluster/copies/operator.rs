@@ -175,7 +175,31 @@ impl Operator {
         }
         self.shared.control.lock().holds_producers = false;
         for side in self.shared.scenario.sides() {
-            self.until(|it| it.check_copies_have_begun(side))?;
+            self.until(|it| it.check_stores_are_initialized(side))?;
+            if !self.shared.scenario.has_early_faults {
+                self.until(|it| it.check_copies_have_begun(side))?;
+            }
+        }
+        let is_early = self.shared.scenario.has_early_faults;
+        self.shared
+            .count("runs with early faults", u64::from(is_early));
+        Ok(())
+    }
+
+    /// Until then no copy is set up, and a broker with other URLs could initialize its own stores.
+    fn check_stores_are_initialized(&self, side: Side) -> Verdict {
+        let scenario = &self.shared.scenario;
+        let stores = self.shared.stores(side);
+        let first_file = match scenario.is_archived {
+            true => "keeper/bulletin.json",
+            false => "keeper/mark-",
+        };
+        let is_first_file = |path: &String| path.starts_with(first_file);
+        let has_archive = stores.archive.lock().objects.keys().any(is_first_file);
+        let needs_tables = scenario.topics_in(side).iter().any(|it| it.table.is_some());
+        if !has_archive || (needs_tables && stores.tables.lock().objects.is_empty()) {
+            let what = format!("the stores of {side} are not initialized");
+            return Err(Finding::NotYet(what));
         }
         Ok(())
     }
@@ -185,17 +209,13 @@ impl Operator {
         let stores = shared.stores(side);
         let now_ms = shared.now_ms();
         let backups = shared.oracle.lock().kept_backups(Archive::Of(side), now_ms);
-        let archive = stores.archive.lock();
-        let is_marked = |path: &String| path.starts_with("keeper/mark-");
         for topic in shared.scenario.topics_in(side) {
             let name = topic.name;
             let extents = backups.last().and_then(|backup| backup.topics.get(name));
             let has_backup = extents.is_some_and(|all| all.iter().all(|it| it.end > 0));
             let is_of_table = |path: &String| path.starts_with(name) && path.contains("/data/");
             let has_table = stores.tables.lock().objects.keys().any(is_of_table);
-            if !archive.objects.keys().any(is_marked)
-                || (shared.scenario.is_archived && !has_backup)
-                || (topic.table.is_some() && !has_table)
+            if (shared.scenario.is_archived && !has_backup) || (topic.table.is_some() && !has_table)
             {
                 let what = format!("the copies of {name} in {side} have not begun");
                 return Err(Finding::NotYet(what));

@@ -58,6 +58,8 @@ pub(super) struct Scenario {
     pub(super) pauses_link: bool,
     pub(super) failover: Option<Failover>,
     pub(super) fails_back: bool,
+    /// Whether the faults begin before the copies have records.
+    pub(super) has_early_faults: bool,
     /// Whether the faults of the cluster simulation occur.
     pub(super) has_machine_faults: bool,
     pub(super) loses_disks: bool,
@@ -141,6 +143,7 @@ impl Scenario {
             pauses_link: is_linked && (kind == 0 || rng.random_bool(0.5)),
             failover: has_failover.then_some(failover),
             fails_back: has_failover && (matches!(kind, 2 | 6) || rng.random_bool(0.5)),
+            has_early_faults: seed % 3 == 1,
             has_machine_faults: rng.random_ratio(3, 4),
             loses_disks: rng.random_bool(0.5),
             has_low_disks,
