@@ -371,6 +371,14 @@ fn crates_depend_only_downwards() {
 }
 
 #[test]
+fn the_architecture_page_names_every_crate() {
+    expect_none(
+        &layers::undescribed_crates(&root()),
+        "Describe it in docs/contributing/architecture.md",
+    );
+}
+
+#[test]
 fn each_thing_is_named_only_where_it_lives() {
     let mut found = Vec::new();
     let sources = files(&[".rs"]);

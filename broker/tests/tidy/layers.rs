@@ -345,6 +345,14 @@ pub(crate) fn wrong_dependencies(root: &Path) -> Vec<String> {
     wrong
 }
 
+/// Returns the crates that the map of the code does not name.
+pub(crate) fn undescribed_crates(root: &Path) -> Vec<String> {
+    let page = fs::read_to_string(root.join("docs/contributing/architecture.md"));
+    let page = page.expect("the page");
+    let folders = ARROWS.iter().map(|(folder, _)| format!("`{folder}/`"));
+    folders.filter(|folder| !page.contains(folder)).collect()
+}
+
 /// Returns the folder of a crate of the workspace, or `None` for a third-party crate.
 fn folder_of<'a>(workspace: &'a str, name: &str) -> Option<&'a str> {
     let (_, rest) = workspace.split_once(&format!("\n{name} = {{ path = \""))?;
