@@ -94,7 +94,11 @@ impl Goal {
     ) -> Outcome<Vec<Missed>> {
         let of = task.of();
         let before = last.map(|last| last.offsets(task.partition));
-        let from = facts.starts.get(&of).copied().or(before.map(|it| it.end));
+        let from = facts
+            .starts
+            .get(&of)
+            .copied()
+            .or_else(|| before.map(|it| it.end));
         let Some(from) = from.filter(|_| !deletes_own_records(&task.topic)) else {
             return Ok(Vec::new());
         };
