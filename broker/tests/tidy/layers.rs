@@ -130,6 +130,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "replica/tier",
         &[
+            "ottla-platform",
             "ottla-service",
             "ottla-protocol",
             "ottla-storage",

@@ -22,7 +22,7 @@ impl Wake for Notifies {
     }
 }
 
-pub(crate) fn waker_of(notifier: &Arc<Notifier>) -> Waker {
+fn waker_of(notifier: &Arc<Notifier>) -> Waker {
     Waker::from(Arc::new(Notifies(Arc::clone(notifier))))
 }
 

@@ -3,19 +3,19 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::task::{Poll, Waker, ready};
+use std::task::{Poll, Wake, Waker, ready};
 
+use ottla_platform::Signal;
 use ottla_protocol::types::Offset;
 use ottla_replica::partition::{
     Isolation, Partition, PartitionError, PartitionRead, ReadFrom, TieredRead,
 };
-use ottla_replica::task::Notifier;
 use ottla_storage::archive::{Piece, PieceLayout, batches};
 use ottla_storage::disk::RecordData;
 use ottla_storage::log::AppendTimeMetadata;
 
 use crate::index::{Entry, Root};
-use crate::jobs::{TICK, waker_of};
+use crate::jobs::TICK;
 use crate::loader::Polled;
 use crate::status::Suspect;
 use crate::{PartitionId, Tier, TierError};
@@ -23,6 +23,16 @@ use crate::{PartitionId, Tier, TierError};
 /// The number of chunks that are loaded ahead of a sequential reader. It exceeds the default number
 /// of reader threads, so that they stay busy while the reader waits for one slow download.
 const AHEAD_CHUNKS: usize = 20;
+
+/// Wakes a thread that blocks in [`Tier::block_on`]. The thread may be a simulated one.
+#[derive(Default)]
+struct Wakeups(Signal);
+
+impl Wake for Wakeups {
+    fn wake(self: Arc<Self>) {
+        self.0.notify();
+    }
+}
 
 /// Copies the batches of a read out of the cache. A reader that keeps them needs this, because they
 /// hold their whole chunk, which counts against the memory budget.
@@ -145,16 +155,17 @@ impl Tier {
         should_continue: impl Fn() -> bool,
         mut poll: impl FnMut(&Waker) -> Polled<T>,
     ) -> Result<T, TierError> {
-        let notifier = Arc::<Notifier>::default();
-        let waker = waker_of(&notifier);
+        let wakeups = Arc::<Wakeups>::default();
+        let waker = Waker::from(Arc::clone(&wakeups));
         loop {
+            let seen = wakeups.0.count();
             if let Poll::Ready(result) = poll(&waker) {
                 return result;
             }
             if !should_continue() {
                 return Err(TierError::superseded("the read was cancelled"));
             }
-            notifier.wait_until(self.clock.now() + TICK);
+            wakeups.0.wait(seen, Some(ottla_platform::now() + TICK));
         }
     }
 

@@ -1,7 +1,8 @@
 //! One simulated broker: the production cores on a simulated disk, without threads.
 
 use ottla_broker::tasks::{TASKS, TaskContext};
-use ottla_replica::task::{Executor, Notifier, Task};
+use ottla_platform::Signal;
+use ottla_replica::task::{self, Executor, Notifier, Task};
 use parking_lot::Mutex;
 use rand::SeedableRng as _;
 use rand::seq::SliceRandom as _;
@@ -113,6 +114,28 @@ impl Node {
             tasks,
             order,
         })
+    }
+
+    /// Moves the tasks of a row to threads of the process that the caller has entered, so that they
+    /// can block. The tasks must run only when they are notified.
+    pub(crate) fn run_on_threads(&mut self, row: &str) {
+        for scheduled in self.tasks.iter_mut().filter(|it| it.row == row) {
+            let signal = Arc::new(Signal::default());
+            let notified = Arc::clone(&signal);
+            let notify = task::from_fn(None, move |_| {
+                signal.notify();
+                None
+            });
+            let mut task = std::mem::replace(&mut scheduled.task, Box::new(notify));
+            let work = move || {
+                loop {
+                    let seen = notified.count();
+                    task.run(&At(ottla_platform::now()));
+                    notified.wait(seen, None);
+                }
+            };
+            ottla_platform::spawn(row, work).expect("a thread can be started");
+        }
     }
 
     /// Runs the first task of a row, whether it is due or not.

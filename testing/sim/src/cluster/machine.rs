@@ -428,8 +428,11 @@ impl Machine {
             },
         };
         let (broker, driver) = registering.assemble(&self.config, dirs, seams, rng);
-        let node = Node::open(broker, driver, self.zeros_from_bytes, self.taken_over)?;
+        let mut node = Node::open(broker, driver, self.zeros_from_bytes, self.taken_over)?;
         if let Some(copies) = &mut copies {
+            // The queries of a table wait for the tier.
+            node.run_on_threads("state-search");
+            node.run_on_threads("state-pass");
             copies.start(&node.broker);
         }
         Ok(Up {
