@@ -10,10 +10,10 @@ use ottla_client::error::{Error, Outcome};
 use ottla_config::Config;
 use ottla_config::memory::Budget;
 use ottla_config::table::TABLE_KEY;
-use ottla_controller::Service as ServiceKind;
 use ottla_controller::image::TopicImage;
 use ottla_controller::record::ConfigResource;
 use ottla_controller::version::Level;
+use ottla_controller::{MetadataImage, Service as ServiceKind};
 use ottla_protocol::schema_id::SchemaId;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 use ottla_registry::Registry;
@@ -26,6 +26,7 @@ use ottla_service::{Board, pick_owner};
 use ottla_table::catalog::Catalog;
 use ottla_table::service::{Host, Service, Topic};
 use ottla_table::{Definition, Tables};
+use parking_lot::Mutex;
 
 use crate::local_broker::LocalBroker;
 
@@ -64,6 +65,7 @@ pub(crate) fn start(
     let host = BrokerHost {
         local: Arc::clone(local),
         schemas: Arc::clone(schemas),
+        known: Mutex::default(),
     };
     Service::start(tables, catalog, host, board)
 }
@@ -80,9 +82,49 @@ fn committer_of(topic: &TopicImage, level: Level, able: &[BrokerId]) -> Option<B
     pick_owner(leader.into_iter().chain(replicas.copied()), able)
 }
 
+/// Returns the topics with tables that a broker commits or has a replica of, ordered by id.
+fn topics_of(broker: &Broker, image: &MetadataImage) -> Vec<Topic> {
+    let me = broker.node_id;
+    let level = Level::of(image);
+    let able = image.able_brokers(ServiceKind::Tables);
+    let mut topics = Vec::new();
+    for topic in image.topics.iter() {
+        let overrides = image
+            .configs
+            .of(&ConfigResource::Topic(Arc::clone(&topic.name)));
+        if !overrides.contains_key(TABLE_KEY) {
+            continue;
+        }
+        let is_committer = committer_of(topic, level, &able) == Some(me);
+        if !is_committer && !topic.partitions.iter().any(|it| it.replicas.contains(&me)) {
+            continue;
+        }
+        let config = topic_config(&broker.config, image, &topic.name);
+        let table = config.table;
+        let Some(kind) = table.kind.filter(|_| !config.is_being_restored) else {
+            continue;
+        };
+        topics.push(Topic {
+            name: Arc::clone(&topic.name),
+            id: topic.id,
+            definition: Definition {
+                kind,
+                format: table.format,
+            },
+            interval: table.commit_interval,
+            retention: table.snapshot_retention,
+            is_committer,
+        });
+    }
+    topics.sort_unstable_by_key(|topic| topic.id);
+    topics
+}
+
 struct BrokerHost {
     local: Arc<LocalBroker>,
     schemas: SchemaSource,
+    /// The topics with tables, and the offset of the metadata that they follow from.
+    known: Mutex<(Option<Offset>, Vec<Topic>)>,
 }
 
 impl Host for BrokerHost {
@@ -100,39 +142,11 @@ impl Host for BrokerHost {
             return Vec::new();
         };
         let image = broker.metadata.image();
-        let me = broker.node_id;
-        let level = Level::of(&image);
-        let able = image.able_brokers(ServiceKind::Tables);
-        let mut topics = Vec::new();
-        for topic in image.topics.iter() {
-            let overrides = image
-                .configs
-                .of(&ConfigResource::Topic(Arc::clone(&topic.name)));
-            if !overrides.contains_key(TABLE_KEY) {
-                continue;
-            }
-            let is_committer = committer_of(topic, level, &able) == Some(me);
-            if !is_committer && !topic.partitions.iter().any(|it| it.replicas.contains(&me)) {
-                continue;
-            }
-            let config = topic_config(&broker.config, &image, &topic.name);
-            let table = config.table;
-            let Some(kind) = table.kind.filter(|_| !config.is_being_restored) else {
-                continue;
-            };
-            topics.push(Topic {
-                name: Arc::clone(&topic.name),
-                id: topic.id,
-                definition: Definition {
-                    kind,
-                    format: table.format,
-                },
-                interval: table.commit_interval,
-                retention: table.snapshot_retention,
-                is_committer,
-            });
+        let mut known = self.known.lock();
+        if known.0 != Some(image.applied) {
+            *known = (Some(image.applied), topics_of(&broker, &image));
         }
-        topics.sort_unstable_by_key(|topic| topic.id);
+        let topics = known.1.clone();
         let has_table = |id| topics.binary_search_by_key(&id, |topic| topic.id).is_ok();
         broker.replicas.hold.retain_tables(has_table);
         topics
