@@ -210,8 +210,11 @@ impl Run {
     /// Checks that the threads of the deleted links and tables end.
     fn wait_for_threads(&mut self) -> Result<(), Violation> {
         self.wait("the end of all temporary threads", WAIT_MAX, |run| {
-            let is_temporary =
-                |name: &String| TEMPORARY_THREADS.iter().any(|it| name.starts_with(*it));
+            // The losses of a link are reported after its deletion too.
+            let is_temporary = |name: &String| {
+                TEMPORARY_THREADS.iter().any(|it| name.starts_with(*it))
+                    && !name.starts_with("link-losses")
+            };
             !run.scheduler.thread_names().iter().any(is_temporary)
         })
     }
