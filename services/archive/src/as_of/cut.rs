@@ -366,7 +366,10 @@ fn flaws_of(
                 continue;
             }
             complete_from = offsets.end;
-            let is_early = basis.whole_to() < bound.cut.0
+            // A mirror that is behind has not reached the cut of its source's compaction. As on its
+            // leader, the state at the backup's own time is what the log had then.
+            let is_behind = bound.cut.0 > log.marks.end && time_ms == Some(log.until_ms);
+            let is_early = (basis.whole_to() < bound.cut.0 && !is_behind)
                 || time_ms.is_some_and(|time_ms| Some(time_ms) < bound.time_ms);
             if is_early {
                 let (all, until_ms) = compacted.get_or_insert_with(|| (offsets.clone(), None));
