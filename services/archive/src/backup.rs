@@ -69,8 +69,6 @@ pub struct Copied {
     /// Offset ranges that had to be copied but were no longer in the log.
     pub holes: Vec<Hole>,
     pub error: Option<Error>,
-    /// States before this time are inexact, because compaction had removed records that they need.
-    exact_from_ms: Option<i64>,
     pub(crate) generation: u32,
     /// The archive's last batch before the copy, and whether the log was found to have it.
     last_batch: Option<BatchHeader>,
@@ -151,16 +149,6 @@ pub fn create(
             } else if lacks_records {
                 is_overtaken = true;
                 goal.fail(task.topic_id, overtaken(task));
-            } else if copied.exact_from_ms > Some(goal.manifest.time_ms) {
-                is_overtaken = true;
-                let error = unfinished(
-                    task,
-                    "compaction repeatedly removed records before they were copied",
-                );
-                goal.fail(
-                    task.topic_id,
-                    error.hint("set ottla.state.window.ms on the topic"),
-                );
             } else if copied.generation > 0 || copied.end > task.end {
                 // The previous backup does not show how far the partition is stored if a new
                 // generation has started or another writer is ahead.
@@ -179,7 +167,7 @@ pub fn create(
         }
         goal.confirm_logs(cluster)?;
         let facts = facts_for_command(catalog, &goal)?;
-        goal.record_losses(cluster, catalog, &facts)?;
+        is_overtaken |= goal.record_losses(cluster, catalog, &facts)?;
         created.manifest = goal.manifest;
         created.errors = goal.errors;
         if !is_overtaken {

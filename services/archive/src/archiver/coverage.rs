@@ -37,7 +37,7 @@ pub(crate) fn facts_for_command(catalog: &Catalog, goal: &Goal) -> Outcome<Broke
     let held = all.filter(|of| goal.is_held_from(*of, 0));
     Ok(BrokerFacts {
         is_by_command: true,
-        ..coverage.next(held, time_ms, goal, &last).facts(true)
+        ..coverage.next(held, time_ms, goal, &last).facts()
     })
 }
 
@@ -77,10 +77,9 @@ impl Coverage {
         }
     }
 
-    pub(super) fn facts(&self, is_goal_old: bool) -> BrokerFacts {
+    pub(super) fn facts(&self) -> BrokerFacts {
         BrokerFacts {
             held_since_ms: Some(self.since_ms),
-            is_goal_old,
             is_by_command: false,
             starts: self.starts.iter().copied().collect(),
         }

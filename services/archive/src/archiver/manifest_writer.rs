@@ -22,8 +22,6 @@ use crate::settings::Settings;
 const STALL_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 /// The longest time that a rate limit adds to it.
 const RATE_DELAY_MAX: Duration = Duration::from_secs(600);
-/// A backup usually takes no more polls than this.
-const USUAL_POLLS: u32 = 4;
 const NAMED_IN_LOG: usize = 3;
 
 /// What the watcher has read in one poll.
@@ -95,13 +93,7 @@ impl ManifestWriter {
         let mut cluster = poll.shared.host.connect()?;
         goal.confirm_logs(&mut cluster)?;
         let coverage = pending.marker.coverage.as_ref().unwrap_or(poll.coverage);
-        let usual = view.poll_interval() * USUAL_POLLS;
-        let is_goal_old = self.taken.is_some_and(|at| elapsed(at) > usual);
-        goal.record_losses(
-            &mut cluster,
-            &location.catalog,
-            &coverage.facts(is_goal_old),
-        )?;
+        goal.record_losses(&mut cluster, &location.catalog, &coverage.facts())?;
         let manifest = &goal.manifest;
         location.check()?;
         match location.catalog.publish(manifest.clone()) {

@@ -12,8 +12,9 @@ use ottla_client::error::Outcome;
 use ottla_client::state::Remote;
 use ottla_protocol::types::{LeaderEpoch, TopicId};
 use ottla_state::topic::Horizon;
+use ottla_storage::log::WindowBound;
 
-use super::{Goal, Task, deletes_own_records};
+use super::{Goal, Task, deletes_own_records, unfinished};
 use crate::catalog::{Catalog, Cause, Part, arrange, unless_damaged};
 use crate::format::{Missed, MissedCause, PartitionOffsets, Topic};
 use crate::parallel::in_parallel;
@@ -23,34 +24,109 @@ use crate::parallel::in_parallel;
 pub(crate) struct BrokerFacts {
     /// The time since which compaction waits for the archive.
     pub(crate) held_since_ms: Option<i64>,
-    /// Whether compaction may have advanced since the goal was taken.
-    pub(crate) is_goal_old: bool,
     /// A command may also back up excluded topics, or write to a copy of the brokers' archive.
     pub(crate) is_by_command: bool,
     /// The first offset that the archive must have of each partition that has no backup yet.
     pub(crate) starts: BTreeMap<(TopicId, i32), i64>,
 }
 
+/// Offsets that had been compacted when they were copied.
+struct CompactedRange {
+    offsets: Range<i64>,
+    /// The oldest state that does not need the removed records.
+    bound: WindowBound,
+}
+
 impl Goal {
     /// Adds the losses since the last backup to the manifest. Call it when the copy is complete.
+    /// A topic is left out if compaction has removed records that this backup needs, and the next
+    /// backup records that loss. Returns whether there was such a topic.
     pub(crate) fn record_losses(
         &mut self,
         cluster: &mut Cluster,
         catalog: &Catalog,
         facts: &BrokerFacts,
-    ) -> Outcome {
-        if facts.is_goal_old {
-            self.reread_mirrors(cluster)?;
-        }
+    ) -> Outcome<bool> {
+        self.reread_mirrors(cluster)?;
         let last = catalog.last_intact(self.manifest.time_ms)?;
         let last = BTreeMap::from_iter(last.topics.iter().map(|topic| (topic.id, topic)));
-        let now = self.manifest.partition_offsets();
-        let found = in_parallel(&self.tasks, |task| {
+        let marks = self.manifest.partition_offsets();
+        let tasks = self.tasks.clone();
+        let found = in_parallel(&tasks, |task| {
             let last = last.get(&task.topic_id).copied();
-            self.losses(catalog, task, last, now[&task.of()], facts)
+            let now = marks[&task.of()];
+            let compacted = self.compacted_ranges(catalog, task, last, now)?;
+            if compacted.iter().any(|it| self.needs(task, now, it)) {
+                return Ok(None);
+            }
+            self.losses(catalog, task, last, now, facts, &compacted)
+                .map(Some)
         })?;
-        self.manifest.add_missed(found.into_iter().flatten());
-        Ok(())
+        let mut overtaken = BTreeSet::new();
+        for (task, losses) in tasks.iter().zip(&found) {
+            if losses.is_none() && !self.drop_if_optional(task) && overtaken.insert(task.topic_id) {
+                let error = unfinished(task, "compaction removed records before they were copied");
+                self.fail(
+                    task.topic_id,
+                    error.hint("set ottla.state.window.ms on the topic"),
+                );
+            }
+        }
+        let losses = found.into_iter().flatten().flatten();
+        self.manifest
+            .add_missed(losses.filter(|it| !overtaken.contains(&it.topic_id)));
+        Ok(!overtaken.is_empty())
+    }
+
+    /// Reads the compacted ranges from the objects that this backup adds. The goal cannot tell
+    /// them: it shows only how far one replica had compacted before the copy.
+    fn compacted_ranges(
+        &self,
+        catalog: &Catalog,
+        task: &Task,
+        last: Option<&Topic>,
+        now: PartitionOffsets,
+    ) -> Outcome<Vec<CompactedRange>> {
+        let of = task.of();
+        let before = last.map(|last| last.offsets(task.partition));
+        let from = before
+            .filter(|it| it.generation == now.generation)
+            .map_or(0, |it| it.end);
+        let may_be_compacted = self.is_compacted(task) || self.compacted_to(of) > from;
+        let mut ranges = Vec::new();
+        if now.end <= from || !may_be_compacted {
+            return Ok(ranges);
+        }
+        let names = catalog.names(of, Some((now.generation, from)))?;
+        for part in arrange(of, &names, now.generation, from..from) {
+            if let Part::Object(object) = part
+                && object.offsets.start < now.end
+            {
+                for piece in unless_damaged(catalog.outline(&object))?.unwrap_or_default() {
+                    let bound = piece
+                        .append_metadata
+                        .map(|it| it.compaction)
+                        .unwrap_or_default();
+                    let end = piece.offsets.end.min(bound.below.0).min(now.end);
+                    let offsets = piece.offsets.start..end;
+                    ranges.push(CompactedRange { offsets, bound });
+                }
+            }
+        }
+        Ok(ranges)
+    }
+
+    /// Returns whether the log may have had records at the backup time that `range` lacks.
+    fn needs(&self, task: &Task, now: PartitionOffsets, range: &CompactedRange) -> bool {
+        // A mirror has its source's append times, so it can compact with records that arrived after
+        // the backup time and have an earlier time.
+        let is_mirror = now
+            .leader_epoch
+            .is_some_and(|epoch| LeaderEpoch(epoch).is_of_mirror());
+        let is_by_mirror = is_mirror && range.offsets.start < self.cleaned_to(task.of());
+        let is_later = range.bound.time_ms > Some(self.manifest.time_ms)
+            || (is_by_mirror && range.bound.cut.0 > now.end);
+        is_later && now.needs(&range.offsets)
     }
 
     /// Reads again how far each mirror has compacted itself, which its objects do not show.
@@ -91,6 +167,7 @@ impl Goal {
         last: Option<&Topic>,
         now: PartitionOffsets,
         facts: &BrokerFacts,
+        compacted: &[CompactedRange],
     ) -> Outcome<Vec<Missed>> {
         let of = task.of();
         let before = last.map(|last| last.offsets(task.partition));
@@ -111,44 +188,36 @@ impl Goal {
             // Before the hold began, another replica may have compacted more than the leader.
             None => from == 0 && task.topic_id.created_ms() > Some(since_ms),
         };
-        // The goal shows only how far one replica had compacted at one time.
-        let is_goal_exact = !facts.is_goal_old && epoch_before == now.leader_epoch;
         // The other gaps that compaction has left in a mirror are those of its source.
         let own_to = match was_mirror || now.leader_epoch.is_some_and(is_of_mirror) {
-            true => self.bounds.get(&of).map_or(0, |bounds| bounds.cleaned_to),
+            true => self.cleaned_to(of),
             false => i64::MAX,
         };
-        let may_be_compacted = facts.held_since_ms.is_some_and(is_held)
-            && (!facts.is_by_command || self.is_held_from(of, from))
-            && own_to > from
-            && now.end > from
-            && (self.compacted_to(of) > from || !is_goal_exact && self.is_compacted(task));
         let mut found = Vec::new();
-        if now.start <= from && !may_be_compacted {
+        if facts.held_since_ms.is_some_and(is_held)
+            && (!facts.is_by_command || self.is_held_from(of, from))
+        {
+            for range in compacted {
+                let offsets = range.offsets.start.max(from)..range.offsets.end.min(own_to);
+                found.push(self.missed(task, offsets, MissedCause::Compacted));
+            }
+        }
+        if now.start <= from {
             return Ok(found);
         }
         let names = catalog.names(of, Some((now.generation, from)))?;
         for part in arrange(of, &names, now.generation, from..from) {
-            let Range { start, end } = *part.offsets();
-            match part {
-                Part::Hole(hole) if hole.cause == Cause::Removed => {
-                    // A link or a restore begins a log at its source's start.
-                    let first_due = self.bounds.get(&of).and_then(|bounds| bounds.first_due);
-                    let start = match start == 0 && was_mirror {
-                        true => first_due.unwrap_or(end),
-                        false => start,
-                    };
-                    found.push(self.missed(task, start..end.min(now.start), MissedCause::Removed));
-                }
-                Part::Object(object) if may_be_compacted && start < now.end => {
-                    for piece in unless_damaged(catalog.outline(&object))?.unwrap_or_default() {
-                        let below = piece.append_metadata.map_or(0, |it| it.compaction.below.0);
-                        let end = piece.offsets.end.min(below).min(own_to).min(now.end);
-                        let offsets = piece.offsets.start..end;
-                        found.push(self.missed(task, offsets, MissedCause::Compacted));
-                    }
-                }
-                _ => {}
+            if let Part::Hole(hole) = part
+                && hole.cause == Cause::Removed
+            {
+                let Range { start, end } = hole.offsets;
+                // A link or a restore begins a log at its source's start.
+                let first_due = self.bounds.get(&of).and_then(|bounds| bounds.first_due);
+                let start = match start == 0 && was_mirror {
+                    true => first_due.unwrap_or(end),
+                    false => start,
+                };
+                found.push(self.missed(task, start..end.min(now.start), MissedCause::Removed));
             }
         }
         Ok(found)
@@ -168,6 +237,11 @@ impl Goal {
     /// Returns the offset below which the partition's log may have been compacted.
     pub(crate) fn compacted_to(&self, of: (TopicId, i32)) -> i64 {
         self.bounds.get(&of).map_or(0, |bounds| bounds.compacted_to)
+    }
+
+    /// Returns the offset below which the partition's leader has compacted its log itself.
+    fn cleaned_to(&self, of: (TopicId, i32)) -> i64 {
+        self.bounds.get(&of).map_or(0, |bounds| bounds.cleaned_to)
     }
 
     pub(super) fn is_compacted(&self, task: &Task) -> bool {

@@ -158,7 +158,7 @@ impl<'a> PartitionCopier<'a> {
             if range.is_lost {
                 self.lose(&piece)
             } else {
-                self.keep(&piece, compaction)
+                self.keep(&piece)
             }
             self.check = Check::Passed;
             self.plan.gaps[0].offsets.start = piece.offsets.end;
@@ -206,9 +206,8 @@ impl<'a> PartitionCopier<'a> {
         Ok(true)
     }
 
-    fn keep(&mut self, piece: &Piece, compaction: WindowBound) {
+    fn keep(&mut self, piece: &Piece) {
         self.plan.gaps[0].boundary.pass(piece);
-        self.copied.exact_from_ms = self.copied.exact_from_ms.max(compaction.time_ms);
         self.draft.push(piece);
         if self.draft.size_bytes() >= self.object_bytes {
             self.seal();
