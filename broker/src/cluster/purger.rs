@@ -56,16 +56,6 @@ impl Purger {
         }
     }
 
-    /// Returns `None` if the topic must stay.
-    fn permit(&self, deletion: &Deletion, guards: Guards) -> Option<Permit> {
-        let guards = Guards {
-            undelete: (self.clock.wall_ms() < deletion.purge_ms).then_some(Offset::ZERO),
-            is_registry: &*deletion.name == SCHEMAS_TOPIC,
-            ..guards
-        };
-        Some(decide(Reason::Purge, ALL_OFFSETS, guards)).filter(|permit| !permit.is_empty())
-    }
-
     fn purge(&self, topic_id: TopicId, permit: &Permit) {
         // The controller checks the time again, because the topic may have been undeleted and
         // deleted since.
@@ -86,8 +76,12 @@ impl Purger {
     /// Purges the topic that was deleted first, of those that take up space on a short disk.
     fn purge_for_space(&self, image: &MetadataImage) {
         let permitted = image.topics.hidden().filter_map(|(topic, deletion)| {
-            let guards = self.guards_on_a_short_disk(topic)?;
-            Some((topic, deletion, self.permit(deletion, guards)?))
+            // The controller's clock may say that the time for an undelete is not over.
+            let guards = Guards {
+                undelete: Some(Offset::ZERO),
+                ..self.guards_on_a_short_disk(topic)?
+            };
+            Some((topic, deletion, permit(deletion, guards)?))
         });
         if let Some((topic, deletion, permit)) = permitted.min_by_key(|(_, it, _)| it.deleted_ms) {
             tracing::warn!(
@@ -97,6 +91,15 @@ impl Purger {
             self.purge(topic.id, &permit);
         }
     }
+}
+
+/// Returns `None` if the topic must stay.
+fn permit(deletion: &Deletion, guards: Guards) -> Option<Permit> {
+    let guards = Guards {
+        is_registry: &*deletion.name == SCHEMAS_TOPIC,
+        ..guards
+    };
+    Some(decide(Reason::Purge, ALL_OFFSETS, guards)).filter(|permit| !permit.is_empty())
 }
 
 impl Task for Purger {
@@ -115,8 +118,13 @@ impl Task for Purger {
         }
         self.hidden = image.topics.hidden().map(|(topic, _)| topic.id).collect();
         if owns_cluster_tasks(&image, self.node_id) {
+            let now_ms = self.clock.wall_ms();
             let due = image.topics.hidden().filter_map(|(topic, deletion)| {
-                Some((topic.id, self.permit(deletion, Guards::default())?))
+                let guards = Guards {
+                    undelete: (now_ms < deletion.purge_ms).then_some(Offset::ZERO),
+                    ..Guards::default()
+                };
+                Some((topic.id, permit(deletion, guards)?))
             });
             due.take(DUE_MAX)
                 .for_each(|(id, permit)| self.purge(id, &permit));
