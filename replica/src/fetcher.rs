@@ -454,7 +454,8 @@ impl Fetcher {
             None => partition.truncate_fully_and_start_at(epoch, offset),
             Some(bytes) => match tier_boundary::decode(bytes, offset) {
                 Some(boundary) => {
-                    partition.follow_from_boundary(epoch, boundary, &parts.log_starts)
+                    let save = || parts.log_starts.write(&partition.log_dir()).is_ok();
+                    partition.follow_from_boundary(epoch, boundary, save)
                 }
                 None => return,
             },

@@ -30,7 +30,6 @@ use super::{
 };
 use crate::clock::Times;
 use crate::deletion::{ALL_OFFSETS, Guards, Permit, Reason, decide};
-use crate::log_starts::LogStarts;
 
 /// The log may change during a read that does not hold the partition's lock. After this many
 /// attempts the read takes the lock.
@@ -474,7 +473,7 @@ impl Partition {
         &self,
         epoch: LeaderEpoch,
         boundary: TierBoundary,
-        log_starts: &LogStarts,
+        save_log_starts: impl FnOnce() -> bool,
     ) -> Result<(), PartitionError> {
         self.with(|inner, _| -> Result<(), PartitionError> {
             inner.check_follows(epoch)?;
@@ -482,8 +481,7 @@ impl Partition {
             inner.log_mut()?.requested_start = boundary.log_start;
             Ok(())
         })?;
-        let is_saved =
-            boundary.log_start == Offset::ZERO || log_starts.write(&self.log_dir()).is_ok();
+        let is_saved = boundary.log_start == Offset::ZERO || save_log_starts();
         self.with(|inner, _| {
             inner.log_mut()?.requested_start = Offset::ZERO;
             if !is_saved {

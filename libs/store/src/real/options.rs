@@ -1,4 +1,5 @@
-//! The options of a store. Those of a bucket are merged from the caller, the URL and the environment.
+//! The options of a store. Those of a bucket are merged from the caller, the URL and the
+//! environment.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
