@@ -278,7 +278,9 @@ fn holds_on_a_leader_without_the_url(copy: &str, table: &str) -> Result<()> {
     create_expiring(bootstrap, table)?;
     run("topic move plain -p 0 --to 1 --wait")?;
     run("topic move t -p 0 --to 1 --wait")?;
-    run("topic move t -p 0 --to 1,2,3 --wait")?;
+    run("topic alter t --replicas 3")?;
+    cluster.wait_until_whole("t")?;
+    ensure!(cluster.places("t")?[0].leader == 1);
     expect_hold(bootstrap)?;
     let health = ottla(bootstrap, "cluster health -o json")?.all();
     ensure!(!health.contains("holds_unserved"), "{health}");

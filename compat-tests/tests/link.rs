@@ -66,7 +66,8 @@ fn soon_has_problems(at: &str, expected: &[&str]) -> Result<String> {
     let ids = ["failing", "missed_records", "overdue", "paused"];
     eventually(|| {
         let output = attempt(at, "cluster health -o json")?;
-        let has = |id: &&str| output.stdout.contains(&format!("\"link_{id}\""));
+        // Remarks are printed on standard error.
+        let has = |id: &&str| output.all().contains(&format!("link_{id}"));
         let found = Vec::from_iter(ids.into_iter().filter(has));
         let is_healthy = expected.iter().all(|id| *id == "paused");
         ensure!(

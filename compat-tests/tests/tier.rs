@@ -158,7 +158,8 @@ fn a_faulty_bucket_and_a_replaced_disk_lose_no_committed_record() -> Result<()> 
     let mut committed = Vec::from_iter(0..100);
     committed.extend(transact(&bootstrap, 100)?);
     let leader = cluster.places("t")?[0].leader;
-    let has_failed = || Ok((cluster.settings(leader).log_text()).contains("tiered storage has"));
+    let has_failed =
+        || Ok((cluster.settings(leader).log_text()).contains("maintaining the tier: "));
     until_true("the leader reports the store", has_failed)?;
     ensure!((1..=3).all(|number| first_segment(cluster.settings(number), "t-0") == Some(100)));
 

@@ -113,7 +113,9 @@ fn times_and_window_move_with_a_log_and_snapshots_of_states_do_not_hinder_it() {
             .iter()
             .all(|entry| !entry.is_dir)
     );
-    let log = after(Crash::PowerLossOfAllUnsynced, &test.disks[1], &partition);
+    let mut log = after(Crash::PowerLossOfAllUnsynced, &test.disks[1], &partition);
+    // A startup reads this offset from the cleaner's checkpoint.
+    log.set_compacted_to(Offset(3));
     assert_eq!(log.history(Offset(3), now_ms), before);
     assert_eq!(
         log.timeline().append_times(&[Offset(2)]).unwrap(),
