@@ -31,6 +31,11 @@ impl Operator {
         // The requests that were on their way take effect first.
         sleep(Duration::from_millis(STORE_TIMEOUT_MS));
         self.until(Operator::repair)?;
+        // The east is checked first, and after a failback it lacks what the promoted link has
+        // missed. So the oracle must know those gaps by then.
+        if scenario.fails_back {
+            self.until(|it| it.survey(&mut it.connect(Side::West)?, Side::West))?;
+        }
         for &side in &sides {
             for topic in scenario.topics_in(side) {
                 self.until(|it| it.check_log_and_table(side, &topic))?;
