@@ -34,7 +34,10 @@ impl Operator {
         // The east is checked first, and after a failback it lacks what the promoted link has
         // missed. So the oracle must know those gaps by then.
         if scenario.fails_back {
-            self.until(|it| it.survey(&mut it.connect(Side::West)?, Side::West))?;
+            self.until(|it| {
+                let mut west = it.connect(Side::West)?;
+                it.survey(&mut west, Side::West)
+            })?;
         }
         for &side in &sides {
             for topic in scenario.topics_in(side) {
