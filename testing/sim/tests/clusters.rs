@@ -493,6 +493,12 @@ fn backups_restore_although_compaction_is_ahead_of_them() {
     });
 }
 
+/// In this seed, a mirror's records expire, and its truncated source has a batch across its end.
+#[test]
+fn all_records_restore_although_a_mirror_has_started_again_inside_a_batch() {
+    copies::run(57, None).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
 #[test]
 fn each_check_of_copies_fails_when_its_rule_is_broken_on_purpose() {
     in_parallel(Defect::FOR_COPIES.len() as u64, |number| {
