@@ -757,6 +757,25 @@ fn the_way_back_is_open_after_retention_and_a_copy_keeps_its_own_past() -> Resul
 }
 
 #[test]
+fn a_gap_begins_with_the_transaction_whose_marker_it_may_have() -> Result<()> {
+    let (source, copy) = (Broker::start_ours(quick)?, Broker::start_ours(quick)?);
+    let (a, b) = (source.bootstrap(), copy.bootstrap());
+    ottla(a, "topic create t -p 1")?;
+    let producer = transactions(a, "t")?;
+    ottla(b, &format!("link create l --from {a} --topics t"))?;
+    soon_says(b, "consume t -e", "open")?;
+    ottla(b, "topic config t --set retention.ms=-1; link pause l")?;
+    producer.commit_transaction(TIMEOUT)?;
+    soon_says(a, "consume t -e --read-committed", "open")?;
+    ottla(a, "produce t later; topic trim t --before 6 --yes")?;
+    ottla(b, "link resume l")?;
+    soon_says(b, "consume t -e --read-committed", "later")?;
+    assert_eq!(values(b, "t")?, "committed later");
+    assert_eq!(gaps(b, "l")?, ["t 4..6"]);
+    soon_says(b, "cluster health -o json", "t-0 at offsets 4-5")
+}
+
+#[test]
 fn a_promotion_names_what_was_left_out_or_missed_long_before() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let source = Broker::start_ours(quick)?;

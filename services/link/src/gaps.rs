@@ -37,7 +37,8 @@ pub struct Gap {
     pub partition: i32,
     pub missed: Missed,
     pub offsets: Range<i64>,
-    /// Whether this stands for several gaps, with copied records between them.
+    /// Whether the copy got some of these records: those between several gaps, or those from the
+    /// start of a transaction that was open at the gap.
     pub is_merged: bool,
     pub found_ms: i64,
 }

@@ -92,6 +92,7 @@ impl Copier {
             // The offsets from the copy's end on are left to `check_retention`.
             Continuity::Gap(offsets) if offsets.start.0 < end => {
                 let gap = gap(at, topic, Missed::Replacements, offsets.start.0..end);
+                let gap = self.with_open_transactions(at, gap)?;
                 losses::store(&*self.run.node, &mut self.here, &gap)?;
             }
             Continuity::Gap(_) => {}
@@ -125,6 +126,7 @@ impl Copier {
         let offsets = from.max(own_start.unwrap_or(0))..range.from;
         if !offsets.is_empty() {
             let gap = gap(at, topic, Missed::Replacements, offsets);
+            let gap = self.with_open_transactions(at, gap)?;
             losses::store(&*self.run.node, &mut self.here, &gap)?;
         }
         Ok(())
@@ -272,10 +274,25 @@ impl Copier {
             return Ok(());
         };
         let gap = gap(at, topic, Missed::Records, from..range.end);
+        let gap = self.with_open_transactions(at, gap)?;
         if losses::store(&*self.run.node, &mut self.here, &gap)? {
             self.note_loss(at, topic, "offsets", &gap.to_string())?;
         }
         Ok(())
+    }
+
+    /// Extends a gap back to the first record of the copy's open transactions. Their markers may
+    /// be in the gap, so the copy may never show them although they were committed.
+    fn with_open_transactions(&mut self, at: &At, mut gap: Gap) -> Outcome<Gap> {
+        let end = self.states[at].end;
+        if end > 0 {
+            let ours = last_before(&mut self.here, self.run.node.id(), at, end)?;
+            if (0..gap.offsets.start).contains(&ours.last_stable_offset) {
+                gap.offsets.start = ours.last_stable_offset;
+                gap.is_merged = true;
+            }
+        }
+        Ok(gap)
     }
 
     /// Checks whether the source has removed a tombstone or a transaction marker that the copy
