@@ -3,6 +3,7 @@
 
 use super::*;
 use ottla_testkit::wait::eventually;
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 
 const LOW_DISK: &str = "cluster config --set ottla.disk.warning.free.bytes=1000000000000000000";
 const COMPACTED: &str = "were compacted before they were archived";
@@ -81,6 +82,57 @@ fn a_hole_is_a_loss_until_it_is_pruned_unless_it_is_older_than_the_archive() -> 
     run("backup prune --keep 0s")?;
     soon(b, "cluster health", 0, &[])?;
     soon(b, "backup verify", 0, &["is sound"]).map(drop)
+}
+
+#[test]
+fn a_loss_begins_with_the_transaction_whose_marker_it_may_have() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let [mount, away] = ["mount", "away"].map(|name| folder.path().join(name));
+    let broker = Broker::start_ours(|settings| archiving(settings, mount.display()))?;
+    let b = broker.bootstrap();
+    let run = |command: &str| ottla(&format!("{command} -b {b}"));
+    run("topic create kept trimmed -p 1")?;
+    let settings = [
+        ("transactional.id", "t"),
+        ("transaction.timeout.ms", "600000"),
+    ];
+    let producer: BaseProducer = client::config(b, &settings).create()?;
+    producer.init_transactions(TIMEOUT)?;
+    producer.begin_transaction()?;
+    for topic in ["kept", "trimmed"] {
+        client::change(b, topic, 0, "a=0")?;
+        let record = BaseRecord::to(topic).key("b").payload("1");
+        producer.send(record).map_err(|(error, _)| error)?;
+    }
+    producer.flush(TIMEOUT)?;
+    let manifests = || ottla_compat_tests::tier::files(&mount.join("manifests"), "json").len();
+    let is_backed_up = || {
+        let before = manifests();
+        until_true("more backups", || Ok(manifests() >= before + 2))
+    };
+    has_backup(b, "trimmed")?;
+    is_backed_up()?;
+    // The last stable offset no longer shows this transaction.
+    run("topic trim trimmed --before 2 --yes")?;
+    is_backed_up()?;
+
+    std::fs::rename(&mount, &away)?;
+    soon(b, "cluster health", 8, &["archive_failing"])?;
+    producer.commit_transaction(TIMEOUT)?;
+    for topic in ["kept", "trimmed"] {
+        until_true("the marker", || Ok(client::watermarks(b, topic, 0)?.1 == 3))?;
+        run(&format!("topic trim {topic} --before 3 --yes"))?;
+    }
+    std::fs::rename(&away, &mount)?;
+    let places = ["kept-0 at offsets 1-2", "trimmed-0 at offsets 1-2"];
+    soon(b, "cluster health", 8, &places)?;
+    soon(
+        b,
+        "backup verify",
+        8,
+        &["offsets 1 to 1 were archived, but"],
+    )
+    .map(drop)
 }
 
 /// With `is_by_command`, a command backs up the compacted records before the brokers can.

@@ -22,6 +22,7 @@ mod goal;
 mod losses;
 mod partition_copier;
 mod plan;
+mod undecided;
 
 pub use copier::Copier;
 pub use goal::Goal;

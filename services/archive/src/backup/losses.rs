@@ -14,6 +14,7 @@ use ottla_protocol::types::{LeaderEpoch, TopicId};
 use ottla_state::topic::Horizon;
 use ottla_storage::log::WindowBound;
 
+use super::undecided::OpenTransactions;
 use super::{Goal, Task, deletes_own_records, unfinished};
 use crate::catalog::{Catalog, Cause, Part, arrange, unless_damaged};
 use crate::format::{Missed, MissedCause, PartitionOffsets, Topic};
@@ -202,10 +203,10 @@ impl Goal {
                 found.push(self.missed(task, offsets, MissedCause::Compacted));
             }
         }
-        if now.start <= from {
-            return Ok(found);
-        }
-        let names = catalog.names(of, Some((now.generation, from)))?;
+        let names = match now.start > from {
+            true => catalog.names(of, Some((now.generation, from)))?,
+            false => Vec::new(),
+        };
         for part in arrange(of, &names, now.generation, from..from) {
             if let Part::Hole(hole) = part
                 && hole.cause == Cause::Removed
@@ -218,6 +219,24 @@ impl Goal {
                     false => start,
                 };
                 found.push(self.missed(task, start..end.min(now.start), MissedCause::Removed));
+            }
+        }
+        let mut ranges = Vec::from_iter(found.iter().map(|it| it.offsets.clone()));
+        ranges.retain(|offsets| !offsets.is_empty());
+        // Such a loss lies before `from`, and it may include the markers of older records.
+        let is_truncation = |it: &Missed| {
+            (it.topic_id, it.partition) == of
+                && it.cause == MissedCause::Truncated
+                && it.time_ms == self.manifest.time_ms
+        };
+        if self.manifest.missed.iter().any(is_truncation) {
+            ranges.push(from..from);
+        }
+        if !ranges.is_empty() {
+            ranges.sort_by_key(|offsets| offsets.start);
+            let open = OpenTransactions::after(catalog, of, before.unwrap_or_default())?;
+            for offsets in open.before_each(now.generation, from, &ranges)? {
+                found.push(self.missed(task, offsets, MissedCause::Undecided));
             }
         }
         Ok(found)

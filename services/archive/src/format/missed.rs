@@ -11,7 +11,7 @@ use super::Manifest;
 /// A manifest lists at most this many ranges of a partition. The lowest ones are joined.
 const RANGES_MAX: usize = 16;
 
-/// Offsets whose records left the log before the archive had them.
+/// Offsets whose records, or their markers, left the log before the archive had them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Missed {
     pub topic: String,
@@ -32,6 +32,8 @@ pub enum MissedCause {
     Removed,
     /// The archive has the records that compaction had left.
     Compacted,
+    /// The archive has these records, but a loss may have taken the markers of their transactions.
+    Undecided,
 }
 
 impl Missed {
@@ -56,6 +58,9 @@ impl fmt::Display for Missed {
             }
             MissedCause::Removed => "removed before they were archived",
             MissedCause::Compacted => "compacted before they were archived",
+            MissedCause::Undecided => {
+                "archived, but the outcome of a transaction among them may have been missed"
+            }
         };
         write!(out, "offsets {first} to {last} were {cause}")
     }
