@@ -104,7 +104,7 @@ impl Oracle {
         for (record, route) in self.lacking(reading, true) {
             let lacks = |how: &str| format!("{reading} lacks a record{how}: {record:?}");
             let is_of_copy = |loss: &&Loss| loss.side == side && loss.copy == copy;
-            let is_in_loss = |loss: &Loss| self.is_in(record, loss);
+            let is_in_loss = |loss: &Loss| is_in(record, loss);
             let mut recorded = self.recorded_losses.iter().filter(is_of_copy);
             let is_recorded = recorded.any(is_in_loss);
             let is_linked = route == Route::Link;
@@ -272,14 +272,13 @@ impl Oracle {
     /// After a failback, the east also lacks what the west has missed.
     fn is_in_link_gap(&self, record: &Record) -> bool {
         let mut losses = self.recorded_losses.iter();
-        losses.any(|loss| loss.copy == CopyKind::Link && self.is_in(record, loss))
+        losses.any(|loss| loss.copy == CopyKind::Link && is_in(record, loss))
     }
+}
 
-    fn is_in(&self, record: &Record, loss: &Loss) -> bool {
-        if loss.topic != record.place.0 || loss.partition != record.place.1 {
-            return false;
-        }
-        let needed = self.ledger.needed_offsets(record);
-        needed.start.max(loss.offsets.start) < needed.end.min(loss.offsets.end)
-    }
+/// A loss that only has the marker of the record's transaction does not report the record.
+fn is_in(record: &Record, loss: &Loss) -> bool {
+    loss.topic == record.place.0
+        && loss.partition == record.place.1
+        && record.offset.is_some_and(|it| loss.offsets.contains(&it))
 }

@@ -157,6 +157,32 @@ fn a_missing_record_needs_a_cause_and_the_reports_of_both_the_copy_and_health() 
 }
 
 #[test]
+fn a_loss_of_only_the_marker_does_not_report_the_records_of_a_transaction() {
+    let (mut oracle, rows) = three_records();
+    oracle.events.low_disks.insert(Side::East);
+    let origin = Origin {
+        transaction: Some(0),
+        ..PLAIN
+    };
+    let row = send(&mut oracle, origin, 3);
+    oracle.ledger.acknowledge(&[row.id], 3, row.id);
+    oracle.ledger.decide(&[row.id], Outcome::Committed);
+    let table = reading(Content::Table(TableKind::Log), &rows);
+    let log = reading(Content::Log, &[]);
+    let mut check = |offsets| {
+        let loss = Loss {
+            offsets,
+            ..loss_of_first_record()
+        };
+        oracle.note_loss(loss.clone());
+        let health = health_with("tables_missed_records", &[loss]);
+        oracle.check_complete(&table, &log, &health)
+    };
+    assert_finds(check(4..5), "saying so");
+    assert_eq!(check(3..5), Ok(1));
+}
+
+#[test]
 fn a_copy_may_stop_after_an_unclean_event_if_health_names_it_and_the_log_keeps_its_records() {
     let (mut oracle, rows) = three_records();
     let archive = reading(Content::Archive, &rows[..1]);
