@@ -250,7 +250,7 @@ impl Site {
         if let Some(written) = written.filter(|_| may_lose) {
             let from = self.safe_to.get(&(topic.id, index)).copied().unwrap_or(0);
             shared.note(format!("its records from {from} on may be lost"));
-            oracle.ledger.void((written.name, index), from);
+            oracle.ledger.void(side, (written.name, index), from);
         }
     }
 

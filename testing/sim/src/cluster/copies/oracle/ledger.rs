@@ -48,8 +48,8 @@ pub(crate) struct Ledger {
     records: BTreeMap<i64, Record>,
     ids_by_key: BTreeMap<String, Vec<i64>>,
     last_acknowledged_ms: BTreeMap<Place, i64>,
-    /// The lowest offset at which a partition may have had more than one history.
-    doubtful_from: BTreeMap<Place, i64>,
+    /// The lowest offset at which a partition may have had more than one history in a cluster.
+    doubtful_from: BTreeMap<(Side, Place), i64>,
 }
 
 impl Ledger {
@@ -114,10 +114,12 @@ impl Ledger {
     }
 
     /// Notes an unclean event, which may have removed the records from an offset on. It may also
-    /// have brought an earlier history back, so it reaches as far back as any earlier event.
-    pub(crate) fn void(&mut self, place: Place, from: i64) {
-        let from = from.min(self.doubtful_from(place));
-        self.doubtful_from.insert(place, from);
+    /// have brought an earlier history back, so it reaches as far back as any earlier event in
+    /// the same cluster.
+    pub(crate) fn void(&mut self, side: Side, place: Place, from: i64) {
+        let lowest = self.doubtful_from.entry((side, place)).or_insert(from);
+        let from = from.min(*lowest);
+        *lowest = from;
         let last_ms = self.last_acknowledged_ms.get(&place).copied().unwrap_or(0);
         for record in self.records.values_mut() {
             if record.place == place && record.offset.is_none_or(|offset| offset >= from) {
@@ -136,7 +138,9 @@ impl Ledger {
 
     /// Returns `i64::MAX` for a partition without unclean events.
     pub(super) fn doubtful_from(&self, place: Place) -> i64 {
-        self.doubtful_from.get(&place).copied().unwrap_or(i64::MAX)
+        let of = |side: Side| self.doubtful_from.get(&(side, place)).copied();
+        let offsets = [Side::East, Side::West].into_iter().filter_map(of);
+        offsets.min().unwrap_or(i64::MAX)
     }
 
     /// Whether a later record of the same key was sent by that time, and may be committed.

@@ -119,9 +119,22 @@ fn a_state_table_has_one_row_for_a_key() {
 }
 
 #[test]
+fn an_unclean_event_reaches_back_only_to_those_of_its_own_cluster() {
+    let (mut oracle, _) = three_records();
+    oracle.ledger.void(Side::East, PLACE, 1);
+    let row = send(&mut oracle, PLAIN, 1);
+    oracle.ledger.acknowledge(&[row.id], 1, row.id);
+    for (side, is_voided) in [(Side::West, false), (Side::East, true)] {
+        oracle.ledger.void(side, PLACE, 2);
+        let record = oracle.ledger.get(row.id).unwrap();
+        assert_eq!(record.voided_after_ms.is_some(), is_voided);
+    }
+}
+
+#[test]
 fn a_backup_has_exactly_the_records_of_its_time_even_if_they_are_voided_later() {
     let (mut oracle, rows) = three_records();
-    oracle.ledger.void(PLACE, 0);
+    oracle.ledger.void(Side::East, PLACE, 0);
     let backup = |rows: &[Row]| Reading {
         began_ms: 1_500,
         ended_ms: 1_500,
