@@ -610,6 +610,60 @@ fn a_restarted_link_reports_a_doubt_only_if_the_source_has_had_an_election() -> 
 }
 
 #[test]
+fn an_expired_copy_reports_the_records_that_a_truncation_puts_below_its_start() -> Result<()> {
+    let folders = [tempfile::tempdir()?, tempfile::tempdir()?];
+    let source = Broker::start(quick(Settings::new(folders[0].path())?))?;
+    let settings = quick(Settings::new(folders[1].path())?);
+    // The records expire in the copy long before they do in the source.
+    let copy = Broker::start(settings.with("log.retention.check.interval.ms", 100))?;
+    let a = &source.bootstrap().to_owned();
+    let b = &copy.bootstrap().to_owned();
+    let topics = ["idle", "seen", "unseen"];
+    let produce_expired = |topic: &str| -> Result<()> {
+        let producer: BaseProducer = client::config(a, &[]).create()?;
+        let record = BaseRecord::to(topic).key("k").payload("v").timestamp(1_000);
+        producer.send(record).map_err(|(error, _)| error)?;
+        Ok(producer.flush(TIMEOUT)?)
+    };
+    let soon_copies_end_at = |end: i64| {
+        eventually(|| {
+            for topic in topics {
+                ensure!(client::watermarks(b, topic, 0)? == (1, end), "{topic}");
+            }
+            Ok(())
+        })
+    };
+    ottla(
+        a,
+        "topic create idle seen unseen -p 1 -c retention.ms=3600000",
+    )?;
+    produce_expired("idle")?;
+    let (settings, earlier) = (source.stop()?, folders[0].path().join("earlier"));
+    let mut cp = Command::new("cp");
+    process::run_ok(cp.arg("-r").arg(settings.data()).arg(&earlier), b"")?;
+    let source = Broker::start(settings)?;
+    produce_expired("seen")?;
+    produce_expired("unseen")?;
+    ottla(b, &format!("link create l --from {a} --topics .*"))?;
+    soon_copies_end_at(1)?;
+
+    let stopped = copy.stop()?;
+    let settings = source.kill()?;
+    std::fs::remove_dir_all(settings.data())?;
+    std::fs::rename(earlier, settings.data())?;
+    let _source = Broker::start(settings)?;
+    ottla(a, "produce unseen x")?;
+    let _copy = Broker::start(stopped)?;
+    soon_says(b, "link status l", "ends below offset 1")?;
+    produce_expired("seen")?;
+    ottla(b, "link resume l")?;
+    ottla(a, "produce idle y; produce seen y; produce unseen y")?;
+    soon_copies_end_at(2)?;
+    assert_eq!(gaps(b, "l")?, ["seen 0..1", "unseen 0..1"]);
+    Ok(())
+}
+
+#[test]
 fn markers_and_tombstones_that_compaction_took_first_are_not_missed_silently() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let source = Broker::start_ours(|it| quick(it).with("log.cleaner.backoff.ms", 20))?;

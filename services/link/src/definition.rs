@@ -21,6 +21,7 @@ pub(crate) const FOLLOWED_PREFIX: &str = "followed.";
 pub const BEGAN_PREFIX: &str = "began.";
 pub(crate) const FIRST_FETCH_PREFIX: &str = "first.";
 pub(crate) const CHECKED_PREFIX: &str = "checked.";
+pub(crate) const TRUNCATED_PREFIX: &str = "truncated.";
 pub(crate) const LACKS_PREFIX: &str = "lacks.";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -84,6 +85,9 @@ pub struct Link {
     /// which the source continued the copy, a comma, and the source's log start offset then. Keyed
     /// like `first_fetches`.
     pub checked: Keys,
+    /// For each partition whose source was found truncated and has passed no check since: the end
+    /// of the copy. Keyed like `first_fetches`.
+    pub truncated: Keys,
     /// `topics`, compiled when it is first needed.
     pub pattern: OnceLock<Result<Regex, regex::Error>>,
 }
@@ -116,6 +120,7 @@ impl Link {
             began: below(BEGAN_PREFIX),
             first_fetches: below(FIRST_FETCH_PREFIX),
             checked: below(CHECKED_PREFIX),
+            truncated: below(TRUNCATED_PREFIX),
             pattern: OnceLock::new(),
         }
     }

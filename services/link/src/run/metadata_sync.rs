@@ -24,7 +24,9 @@ use ottla_service::{Context, Failure, FailureKind, Job, JobHandle, Next, pick_ow
 
 use super::Run;
 use crate::admin::stored;
-use crate::definition::{BEGAN_PREFIX, CHECKED_PREFIX, FOLLOWED_PREFIX, Keys, Link, State, mark};
+use crate::definition::{
+    BEGAN_PREFIX, CHECKED_PREFIX, FOLLOWED_PREFIX, Keys, Link, State, TRUNCATED_PREFIX, mark,
+};
 use crate::layout::{Layout, LocalTopic, Topic};
 use crate::report::{Line, Round, failed};
 use crate::{follow, gaps};
@@ -233,8 +235,14 @@ impl MetadataSync<'_> {
             let id = key.split('.').next().and_then(TopicId::parse);
             id.is_some_and(|id| self.run.node.is_purged(id))
         };
-        let purged = link.checked.keys().filter(is_purged);
-        let purged = Vec::from_iter(purged.map(|key| (format!("{CHECKED_PREFIX}{key}"), None)));
+        let mut purged = Vec::new();
+        for (prefix, keys) in [
+            (CHECKED_PREFIX, &link.checked),
+            (TRUNCATED_PREFIX, &link.truncated),
+        ] {
+            let gone = keys.keys().filter(is_purged);
+            purged.extend(gone.map(|key| (format!("{prefix}{key}"), None)));
+        }
         self.records.extend(purged);
         for some in std::mem::take(&mut self.records).chunks(RECORDS_PER_REQUEST) {
             let change = || stored::change(&mut self.here, &link.name, some.to_vec());

@@ -26,6 +26,7 @@ use crate::admin::stored;
 use crate::compare::batches;
 use crate::definition::{
     CHECKED_PREFIX, FIRST_FETCH_PREFIX, Link, MISSED_PREFIX, STOPPED_PREFIX, State,
+    TRUNCATED_PREFIX,
 };
 use crate::gaps::{self, Gap, Missed};
 use crate::layout::{Layout, Leader, LocalTopic, stored_stop};
@@ -65,13 +66,9 @@ impl Copier {
             return Err(CheckFailure(retrying(cause)));
         };
         let end = self.states[at].end;
-        let index = at.1;
-        let truncated = |how: &str| {
-            format!("the source was truncated: partition {index} {how} below offset {end}")
-        };
         let range = match fetched {
             Err(error) if error.reason == Reason::SourceEndsEarlier => {
-                return self.stop(topic, truncated("ends"));
+                return self.stop_truncated(at, topic, "ends");
             }
             other => other?,
         };
@@ -79,7 +76,8 @@ impl Copier {
         let known = known.filter(|known| known.end.0 >= end);
         let saved = known.is_none().then(|| saved_check(link, at, topic));
         let saved = saved.flatten();
-        match self.continuity(at, leader, known, saved, &range)? {
+        let was_truncated = was_truncated(link, at, topic);
+        match self.continuity(at, leader, known, saved, was_truncated, &range)? {
             Continuity::Continues => {}
             Continuity::LeaderBehind => {
                 let cause =
@@ -87,7 +85,7 @@ impl Copier {
                 return Err(CheckFailure(retrying(cause)));
             }
             Continuity::Diverged { .. } => {
-                return self.stop(topic, truncated("has different records"));
+                return self.stop_truncated(at, topic, "has different records");
             }
             // The offsets from the copy's end on are left to `check_retention`.
             Continuity::Gap(offsets) if offsets.start.0 < end => {
@@ -97,6 +95,10 @@ impl Copier {
             }
             Continuity::Gap(_) => {}
             Continuity::Unknown => self.store_doubt(link, at, topic, known.or(saved), &range)?,
+        }
+        if was_truncated {
+            let key = format!("{TRUNCATED_PREFIX}{}.{}", topic.id, at.1);
+            stored::change(&mut self.here, &link.name, [(key, None)])?;
         }
         self.note_checked(at, leader, &range);
         self.check_retention(link, at, topic, &range)?;
@@ -117,19 +119,44 @@ impl Copier {
         known: Option<Position>,
         range: &BatchRange,
     ) -> Outcome {
-        // A copy that follows the source's retention needs no record below the source's start.
-        let from = match has_own_retention(link, topic) {
-            true => known.map_or(0, |known| known.start.0.min(range.log_start_offset)),
-            false => range.log_start_offset,
+        let start = range.log_start_offset;
+        let checked_from = known.map_or(0, |known| known.start.0.min(start));
+        let from = if was_truncated(link, at, topic) {
+            // The copy's archive and table lack the new records even if those have expired.
+            checked_from
+        } else if has_own_retention(link, topic) {
+            checked_from.max(self.retained_from(at, topic, start)?)
+        } else {
+            // A copy that follows the source's retention needs no record below the source's start.
+            start.max(self.retained_from(at, topic, start)?)
         };
-        let own_start = self.run.node.log_start_offset(topic.id, at.1);
-        let offsets = from.max(own_start.unwrap_or(0))..range.from;
+        let offsets = from..range.from;
         if !offsets.is_empty() {
             let gap = gap(at, topic, Missed::Replacements, offsets);
             let gap = self.with_open_transactions(at, gap)?;
             losses::store(&*self.run.node, &mut self.here, &gap)?;
         }
         Ok(())
+    }
+
+    /// Returns the offset from which the copy's retention would keep the source's records. After a
+    /// truncation, the source may have newer records at offsets that have expired in the copy.
+    fn retained_from(&mut self, at: &At, topic: &LocalTopic, source_start: i64) -> Outcome<i64> {
+        let own_start = self.run.node.log_start_offset(topic.id, at.1).unwrap_or(0);
+        if own_start <= source_start {
+            return Ok(own_start);
+        }
+        let since_ms = topic.retention_ms().map_or(0, |ms| wall_ms() - ms);
+        let asked = [(at.clone(), since_ms.max(0))].into();
+        let leaders = all_on(self.broker, [at]);
+        match self.source.list_offsets(&leaders, &asked)?.remove(at) {
+            Some(..0) => Ok(own_start),
+            Some(offset) => Ok(offset.min(own_start)),
+            None => Err(stored::timed_out(format!(
+                "{}-{} currently returns no offset for a timestamp",
+                at.0, at.1
+            ))),
+        }
     }
 
     /// Stores each new leader epoch of the source, for the copies that have a [`saved_check`].
@@ -182,6 +209,7 @@ impl Copier {
         leader: Leader,
         known: Option<Position>,
         saved: Option<Position>,
+        was_truncated: bool,
         range: &BatchRange,
     ) -> Outcome<Continuity> {
         let end = range.from;
@@ -208,7 +236,9 @@ impl Copier {
         }
         let ours = batch_at(&mut self.here, self.run.node.id(), at, end - 1)?;
         let theirs = batch_at(&mut self.source, self.broker, at, end - 1)?;
-        copy.start = copy.start.max(Offset(ours.log_start_offset));
+        if !was_truncated {
+            copy.start = copy.start.max(Offset(ours.log_start_offset));
+        }
         if let Some((ours, theirs)) = batches(ours.batches).zip(batches(theirs.batches)).next() {
             log.last_batch = ours.compare(&theirs);
         }
@@ -411,6 +441,22 @@ impl Copier {
         Ok((!is_watched).then_some((why, false)))
     }
 
+    /// Also stores the truncation under a key that a resume keeps, because its evidence may have
+    /// expired by then.
+    fn stop_truncated<T>(
+        &mut self,
+        at: &At,
+        topic: &LocalTopic,
+        how: &str,
+    ) -> Result<T, CheckFailure> {
+        let index = at.1;
+        let end = self.states[at].end;
+        let key = format!("{TRUNCATED_PREFIX}{}.{index}", topic.id);
+        self.store(key, end.to_string())?;
+        let cause = format!("the source was truncated: partition {index} {how} below offset {end}");
+        self.stop(topic, cause)
+    }
+
     fn stop<T>(&mut self, topic: &LocalTopic, cause: String) -> Result<T, CheckFailure> {
         self.store(format!("{STOPPED_PREFIX}{}", topic.id), cause.clone())?;
         Err(CheckFailure(stored_stop(&self.run.name, &cause)))
@@ -452,6 +498,11 @@ fn saved_check(link: &Link, at: &At, topic: &LocalTopic) -> Option<Position> {
         checked_in: Some(LeaderEpoch(epoch.parse().ok()?)),
         ..Position::default()
     })
+}
+
+fn was_truncated(link: &Link, at: &At, topic: &LocalTopic) -> bool {
+    let keys = &link.truncated;
+    !keys.is_empty() && keys.contains_key(&format!("{}.{}", topic.id, at.1))
 }
 
 fn gap(at: &At, topic: &LocalTopic, missed: Missed, offsets: Range<i64>) -> Gap {
