@@ -11,15 +11,19 @@ pub mod strays;
 pub(crate) mod survey;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use ottla_protocol::health::{self, Kind, Problem, Severity};
 use ottla_protocol::messages::describe_quorum_response::PartitionData;
 
 use crate::cluster::Cluster;
 use crate::error::Outcome;
+use crate::retry::Backoff;
 use partitions::{Partition, names};
 use survey::Survey;
 
+/// How long a command waits for a broker that has just started to check its copies.
+const FIRST_CHECK_WAIT: Duration = Duration::from_secs(10);
 /// A broker with one of these problems may have stale metadata.
 const STALE: [Kind; 3] = [
     health::NO_CONTROLLER,
@@ -64,6 +68,19 @@ pub fn find_problems(cluster: &mut Cluster) -> Outcome<Findings> {
     let all = Survey::of(cluster)?.problems.into_iter();
     let (remarks, problems) = all.partition(Problem::is_remark);
     Ok(Findings { problems, remarks })
+}
+
+/// Like [`find_problems`], but waits a while as long as unchecked copies are the only problem.
+pub fn find_problems_after_first_checks(cluster: &mut Cluster) -> Outcome<Findings> {
+    let mut backoff = Backoff::within(FIRST_CHECK_WAIT.min(cluster.timeout()));
+    loop {
+        let findings = find_problems(cluster)?;
+        let problems = &findings.problems;
+        let is_open = problems.iter().all(|it| it.is(health::COPIES_UNCHECKED));
+        if problems.is_empty() || !is_open || !backoff.wait() {
+            return Ok(findings);
+        }
+    }
 }
 
 /// The problems are the reasons not to stop broker `id`. The cluster's other problems are remarks.

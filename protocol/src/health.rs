@@ -262,6 +262,9 @@ kinds! {
         | "The tier has missed records of {count} partitions"
         "the leader lacks these records too: let a replica lead that has them, give them and all \
          older ones up with `ottla topic trim`, or run `ottla cluster acknowledge-losses`";
+    COPIES_UNCHECKED "copies_unchecked" Unknown
+        "The broker has not checked all its backups, links, tables and tiers since it started"
+        "wait; if this lasts, check that the store or the source of the named copy answers";
     STORE_NOT_CONFIGURED "store_not_configured" Remark
         "This broker lacks a store that other brokers have"
         "give this broker the same keys for the archive, tables and tiered storage as the others, \

@@ -12,6 +12,7 @@ use ottla_protocol::health::{self, COPY_KINDS, Kind, Problem};
 use ottla_service::{Condition, CopyKind, Failure, FailureKind, Finding, Subject};
 
 use crate::broker::Broker;
+use crate::services::links;
 
 /// The maximum number of different hints in the next step of one problem.
 const HINTS_MAX: usize = 3;
@@ -20,8 +21,18 @@ const HINTS_MAX: usize = 3;
 const HELD_BACK_MAX_MS: i64 = 60 * 60 * 1_000;
 
 pub(super) fn problems(broker: &Broker, image: &MetadataImage, now: Instant) -> Vec<Problem> {
+    // The services add their subjects as they start, so the board is read afterwards.
+    if is_starting(broker, image) {
+        return vec![health::COPIES_UNCHECKED.problem()];
+    }
     let mut findings = broker.copies.findings(now);
     findings.extend(tiers_without_store(broker, image));
+    // A failure or a missed deadline already says why such copies are not checked.
+    let explains =
+        |it: &&Finding| matches!(it.condition, Condition::Failing(_) | Condition::Overdue(_));
+    let explained = BTreeSet::from_iter(findings.iter().filter(explains).map(|it| it.subject.kind));
+    findings
+        .retain(|it| it.condition != Condition::Unchecked || !explained.contains(&it.subject.kind));
     let of_kinds = COPY_KINDS.iter().map(|kind| of_progress(*kind, &findings));
     let mut problems = Vec::from_iter(of_kinds.flatten());
     problems.extend(losses::problems(&missed_in(&findings, image)));
@@ -29,6 +40,15 @@ pub(super) fn problems(broker: &Broker, image: &MetadataImage, now: Instant) -> 
     problems.extend(health::STORE_NOT_CONFIGURED.of(missing_keys(broker, image)));
     problems.extend(tables_without_url(broker, image));
     problems
+}
+
+/// Whether this broker may have copies whose services have not been started yet.
+fn is_starting(broker: &Broker, image: &MetadataImage) -> bool {
+    let config = &broker.config;
+    let has_store = config.archive.url.is_some() || config.table.url.is_some() || config.has_tier();
+    let has_links = || links::names(image).next().is_some() || !links::losses(image).is_empty();
+    let is_waiting = broker.links.as_ref().is_some_and(|it| !it.has_started());
+    config.replication.is_broker && is_waiting && (has_store || has_links())
 }
 
 /// Returns the losses that this broker knows of, whether or not they are acknowledged.
@@ -68,6 +88,7 @@ fn kind_of(finding: &Finding) -> Kind {
         }
         Condition::Paused if finding.subject.kind == CopyKind::Link => health::LINK_PAUSED,
         Condition::Paused | Condition::Overdue(_) => overdue,
+        Condition::Unchecked => health::COPIES_UNCHECKED,
         Condition::Missed(_) => missed,
     }
 }
@@ -89,6 +110,7 @@ fn of_progress(kind: Kind, findings: &[Finding]) -> Option<Problem> {
             }
             Condition::Overdue(by) => ("", format!("{duty} is overdue by {} s", by.as_secs())),
             Condition::Paused => ("", format!("{duty} is paused")),
+            Condition::Unchecked => ("", (*duty).to_owned()),
             Condition::Missed(_) => continue,
         };
         let texts = items.entry((name.as_str(), object)).or_default();

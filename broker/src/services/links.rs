@@ -19,6 +19,9 @@ pub trait Runner: Send + Sync {
     /// Notifies the runner that configurations have changed. Called on the metadata thread, so it
     /// must not block.
     fn look_again(&self);
+    /// Whether the node has started its links, its archiver and its tables. The broker serves
+    /// requests before that.
+    fn has_started(&self) -> bool;
     fn report(&self, link: &str) -> Vec<String>;
     /// For a mirror partition led by this broker, the time up to which it has all records of its
     /// source.

@@ -11,7 +11,7 @@ use ottla_client::blocking::Client;
 use ottla_client::cluster::{ClientOptions, Cluster, Connection};
 use ottla_client::consumer::place::ReadPosition;
 use ottla_client::error::{ErrorKind, Reason};
-use ottla_client::health::find_problems;
+use ottla_client::health::find_problems_after_first_checks;
 use ottla_client::record::Record;
 use ottla_client::topics::{create, new_topic, purge_all};
 use ottla_protocol::error::ErrorCode;
@@ -313,7 +313,7 @@ fn advertised(
 }
 
 fn health(options: &ClientOptions) -> Outcome<String> {
-    let problems = find_problems(&mut open(options)?)?.problems;
+    let problems = find_problems_after_first_checks(&mut open(options)?)?.problems;
     match &problems[..] {
         [] => return Ok("every partition has a leader and all replicas in sync".to_owned()),
         // An application's user may lack an operator's permissions.

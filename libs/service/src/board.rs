@@ -71,6 +71,8 @@ pub enum Condition {
     /// The work is this much later than its deadline.
     Overdue(Duration),
     Paused,
+    /// The broker has started, and does not know yet whether the copy has stopped or has losses.
+    Unchecked,
     Missed(Loss),
 }
 
@@ -93,6 +95,7 @@ struct Status {
     streak: Option<Streak>,
     deadline: Option<Instant>,
     is_paused: bool,
+    is_unchecked: bool,
     losses: Vec<Loss>,
     /// Whether a failure was logged and the recovery was not.
     must_log_recovery: bool,
@@ -104,6 +107,7 @@ impl Status {
         let deadline = self.deadline.filter(|deadline| *deadline < now);
         let progress = match (streak, deadline) {
             _ if self.is_paused => Some(Condition::Paused),
+            _ if self.is_unchecked => Some(Condition::Unchecked),
             (Some(streak), _) => Some(Condition::Failing(streak.last.clone())),
             (None, deadline) => deadline.map(|deadline| Condition::Overdue(now - deadline)),
         };
@@ -135,6 +139,7 @@ impl Board {
             streak: None,
             deadline: None,
             is_paused: false,
+            is_unchecked: false,
             losses: Vec::new(),
             must_log_recovery: false,
         };
@@ -146,7 +151,15 @@ impl Board {
         Reporter { board, id }
     }
 
-    /// Returns everything that is wrong or paused, in the order in which the subjects were added.
+    /// Reports a copy as [`Condition::Unchecked`] until the result is dropped. Drop it only after
+    /// the findings of the first check have been reported.
+    pub fn first_check(&self, kind: CopyKind, duty: &'static str, name: &str) -> Reporter {
+        let reporter = self.reporter(kind, duty, name);
+        reporter.update(|status| status.is_unchecked = true);
+        reporter
+    }
+
+    /// Returns the conditions of all subjects, in the order in which the subjects were added.
     pub fn findings(&self, now: Instant) -> Vec<Finding> {
         let mut findings = Vec::new();
         for status in self.0.lock().statuses.values() {

@@ -13,6 +13,7 @@ mod cache;
 mod deleted_topics;
 mod disk_cache;
 mod error;
+mod first_check;
 mod garbage;
 mod history;
 mod index;

@@ -14,6 +14,7 @@ use ottla_replica::task::{Executor, Notifier, Task};
 use ottla_service::{CopyKind, Reporter, pick_owner};
 
 use crate::deleted_topics::Sightings;
+use crate::first_check::FirstCheck;
 use crate::garbage::Trash;
 use crate::jobs::{Jobs, TICK};
 use crate::leader::{Leader, Sweep};
@@ -64,6 +65,7 @@ pub struct ManagerTask {
     sightings: Option<Sightings>,
     /// A reported failure of that job's store makes another broker its owner.
     cleaning: Reporter,
+    first_check: FirstCheck,
     next_look: Option<Instant>,
     next_round: Option<Instant>,
     next_cleaning: Option<Instant>,
@@ -85,6 +87,7 @@ impl ManagerTask {
             queued: VecDeque::new(),
             sightings: Some(Sightings::new()),
             cleaning: board.reporter(CopyKind::Tier, "deleting the tiers of purged topics", ""),
+            first_check: FirstCheck::new(tier),
             next_look: None,
             next_round: None,
             next_cleaning: None,
@@ -94,10 +97,15 @@ impl ManagerTask {
     /// Queues the replicas that have work. Between rounds it takes only the urgent ones.
     fn look(&mut self, is_round: bool, now: Instant) {
         let tier = &self.tier;
+        self.first_check.update(tier);
         for partition in tier.partitions.all() {
             let is_urgent = || {
                 let is_low = partition.log_dir().space.state().is_low();
-                is_low || partition.is_behind_tier()
+                // A broker that is elected just after its start does not wait for the next round.
+                let upkeep = self.replicas.get(&partition.key()).and_then(Option::as_ref);
+                let is_first = self.first_check.waits_for(partition.key())
+                    && upkeep.is_none_or(|it| it.led_in.is_none());
+                is_low || is_first || partition.is_behind_tier()
             };
             let Some(view) = (is_round || is_urgent()).then(|| partition.tier_view()) else {
                 continue;
@@ -178,6 +186,11 @@ impl Task for ManagerTask {
         let ended = self.jobs.poll();
         let has_ended = !ended.is_empty();
         for one in ended {
+            if let Ended::Partition(partition, upkeep, _) = &one
+                && upkeep.next_sweep.is_some()
+            {
+                self.first_check.note_swept(partition.key());
+            }
             match one {
                 Ended::Partition(partition, upkeep, true) => {
                     self.queued.push_back((partition, upkeep));

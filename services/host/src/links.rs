@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ottla_broker::services::links::{self, LinkSample, Runner};
@@ -30,6 +31,7 @@ pub type SourceOptions = fn(&Link, Duration) -> Result<ClientOptions, Error>;
 pub(crate) struct LinkService {
     local: Arc<LocalBroker>,
     links: Links,
+    has_started: AtomicBool,
 }
 
 impl LinkService {
@@ -38,11 +40,17 @@ impl LinkService {
             local: Arc::clone(&local),
             source_options,
         }));
-        Arc::new(LinkService { local, links })
+        Arc::new(LinkService {
+            local,
+            links,
+            has_started: AtomicBool::new(false),
+        })
     }
 
+    /// Call it after the node's other copies have been started.
     pub(crate) fn start(&self) {
         self.links.look_again();
+        self.has_started.store(true, Ordering::Release);
     }
 
     pub(crate) fn stop(&self) {
@@ -162,6 +170,10 @@ impl Node for Host {
 impl Runner for LinkService {
     fn look_again(&self) {
         self.links.look_again();
+    }
+
+    fn has_started(&self) -> bool {
+        self.has_started.load(Ordering::Acquire)
     }
 
     fn report(&self, link: &str) -> Vec<String> {

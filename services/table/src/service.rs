@@ -109,6 +109,7 @@ impl Service {
         let assigning = Assigning {
             shared: Arc::clone(&shared),
             by_topic: BTreeMap::new(),
+            first_check: Some(board.first_check(CopyKind::Table, "finding the tables", "")),
         };
         let reporter = |duty| shared.reporter(duty, "");
         let lane = Lane::new("tables", 1);
@@ -179,6 +180,8 @@ fn failure(error: Error) -> Failure {
 struct Assigning {
     shared: Arc<Shared>,
     by_topic: BTreeMap<TopicId, Work>,
+    /// The first step replaces it with one for each table.
+    first_check: Option<Reporter>,
 }
 
 impl Job for Assigning {
@@ -191,9 +194,15 @@ impl Job for Assigning {
             let known = earlier.remove(&topic.id);
             let known = known.filter(|work| work.status.lock().topic.name == topic.name);
             let mut work = known.unwrap_or_else(|| Work::start(&self.shared, &topic));
+            if self.first_check.is_some() {
+                let board = &self.shared.board;
+                let check = board.first_check(CopyKind::Table, "checking the table", &topic.name);
+                work.first_check = Some(check);
+            }
             work.update(&self.shared, &topic);
             self.by_topic.insert(topic.id, work);
         }
+        self.first_check = None;
         Ok(Next::Idle(POLL_INTERVAL))
     }
 }
@@ -205,6 +214,8 @@ struct Work {
     losses: Reporter,
     job: JobHandle,
     was_overtaken: bool,
+    /// Only a table that existed when the broker started has one.
+    first_check: Option<Reporter>,
 }
 
 impl Work {
@@ -214,6 +225,7 @@ impl Work {
             losses: shared.reporter("keeping the table", &topic.name),
             job: start_job(shared, &status, topic),
             was_overtaken: false,
+            first_check: None,
             status,
         }
     }
@@ -225,6 +237,9 @@ impl Work {
         let is_overtaken = log_starts.is_some_and(|starts| status.is_overtaken(&starts));
         let deadline = status.deadline();
         self.losses.set_losses(status.losses.clone());
+        if status.is_checked {
+            drop(self.first_check.take());
+        }
         drop(status);
         if earlier.is_committer != topic.is_committer {
             self.job = start_job(shared, &self.status, topic);

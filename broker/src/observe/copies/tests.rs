@@ -126,6 +126,22 @@ fn each_damaged_object_counts_once() {
 }
 
 #[test]
+fn an_unchecked_copy_is_a_problem_unless_a_failure_of_such_a_copy_is_reported() {
+    let test = TestBroker::new();
+    let board = &test.broker.copies;
+    let check = board.first_check(CopyKind::Link, "checking", "l");
+    assert_eq!(found(&test), ["copies_unchecked: l: checking"]);
+    let problem = later(&test).remove(0);
+    assert!(problem.is_about_copies() && !problem.is_remark());
+
+    let link = board.reporter(CopyKind::Link, "copying", "l");
+    link.failed(stopped("E1", "it is broken"), test.now);
+    assert_eq!(found(&test), ["link_failing: l: copying: it is broken"]);
+    drop((link, check));
+    assert_eq!(found(&test), [""; 0]);
+}
+
+#[test]
 fn a_paused_link_is_a_remark() {
     let test = TestBroker::new();
     let link = test.broker.copies.reporter(CopyKind::Link, "copying", "l");

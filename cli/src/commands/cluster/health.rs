@@ -38,10 +38,11 @@ pub(crate) struct CanStopArgs {
 }
 
 pub(super) fn run(args: &HealthArgs, client: &ClientArgs) -> Outcome {
-    let mut findings = health::find_problems(&mut client.connect()?)?;
-    if args.ignore_copies {
-        findings = findings.ignoring_copies();
-    }
+    let mut cluster = client.connect()?;
+    let findings = match args.ignore_copies {
+        true => health::find_problems(&mut cluster)?.ignoring_copies(),
+        false => health::find_problems_after_first_checks(&mut cluster)?,
+    };
     print(&findings, client);
     let what = match findings.worst() {
         None => {

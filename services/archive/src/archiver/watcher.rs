@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ottla_client::error::Outcome;
-use ottla_service::{Context, Failure, Job, JobHandle, Next};
+use ottla_service::{Context, CopyKind, Failure, Job, JobHandle, Next, Reporter};
 
 use super::coverage::Coverage;
 use super::location::{ArchiveLocation, BackupMarker, Initializer};
@@ -21,6 +21,8 @@ pub(super) struct Watcher {
     copier: Weak<JobHandle>,
     known: ArchiveState,
     poll_interval: Duration,
+    /// `None` once the newest manifest has been reported, or the cluster is known to have none.
+    first_check: Option<Reporter>,
 }
 
 /// What this broker has read from the archive that the cluster metadata names.
@@ -39,21 +41,28 @@ struct ArchiveState {
 
 impl Watcher {
     pub(super) fn new(shared: &Arc<Shared>, copier: Weak<JobHandle>) -> Watcher {
+        let board = &shared.board;
         Watcher {
             shared: Arc::clone(shared),
             copier,
             known: ArchiveState::new(shared),
             poll_interval: POLL_INTERVAL_MIN,
+            first_check: Some(board.first_check(CopyKind::Backup, "reading the archive", "")),
         }
     }
 
     fn poll(&mut self, view: &View, context: &Context) -> Outcome<Next> {
         let known = &mut self.known;
         let Some(id) = &view.archive_id else {
+            self.first_check = None;
             known.initializer.step(&self.shared, view)?;
             return Ok(Next::Idle(self.poll_interval));
         };
         let location = known.read(&self.shared, view, id)?;
+        if let Some(first_check) = self.first_check.take() {
+            known.report(view);
+            drop(first_check);
+        }
         *self.shared.request.lock() = Some(CopyRequest {
             location: Arc::clone(&location),
             wanted: known.marker.wanted.iter().copied().collect(),

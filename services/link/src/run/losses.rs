@@ -7,7 +7,7 @@ use ottla_client::cluster::Cluster;
 use ottla_client::error::Outcome;
 use ottla_platform::wall_ms;
 use ottla_protocol::link::LOSSES;
-use ottla_service::{Context, CopyKind, Failure, Job, JobHandle, Loss, Next};
+use ottla_service::{Context, CopyKind, Failure, Job, JobHandle, Loss, Next, Reporter};
 
 use super::Node;
 use crate::admin::stored;
@@ -53,19 +53,28 @@ pub(super) fn of_link(node: &dyn Node, name: &str) -> Vec<Gap> {
 /// Starts the job that reports the gaps to the board, if there are any.
 pub(super) fn start(node: &Arc<dyn Node>) -> Option<JobHandle> {
     (!node.losses().is_empty()).then(|| {
-        let reporter = node.board().reporter(CopyKind::Link, "copying", "");
-        super::start_alone("link-losses", reporter, Reporting(Arc::clone(node)))
+        let board = node.board();
+        let job = Reporting {
+            node: Arc::clone(node),
+            first_check: Some(board.first_check(CopyKind::Link, "reading the links' gaps", "")),
+        };
+        let reporter = board.reporter(CopyKind::Link, "copying", "");
+        super::start_alone("link-losses", reporter, job)
     })
 }
 
-struct Reporting(Arc<dyn Node>);
+struct Reporting {
+    node: Arc<dyn Node>,
+    first_check: Option<Reporter>,
+}
 
 impl Job for Reporting {
     fn step(&mut self, context: &Context) -> Result<Next, Failure> {
-        let all = gaps::parse(&self.0.losses());
+        let all = gaps::parse(&self.node.losses());
         let partitions = all.chunk_by(Gap::is_of_same_partition);
-        let losses = partitions.filter_map(|gaps| lasting(&*self.0, gaps));
+        let losses = partitions.filter_map(|gaps| lasting(&*self.node, gaps));
         context.reporter.set_losses(losses.flatten().collect());
+        drop(self.first_check.take());
         Ok(Next::Idle(REPORT_INTERVAL))
     }
 }

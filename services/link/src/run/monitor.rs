@@ -8,13 +8,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_platform::now;
-use ottla_service::{Context, Failure, FailureKind, Job, JobHandle, Next, Reporter};
+use ottla_service::{Context, CopyKind, Failure, FailureKind, Job, JobHandle, Next, Reporter};
 
 use super::Run;
 use crate::definition::State;
-use crate::report::Progress;
+use crate::report::{Health, Progress};
 
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The interval until the first check has ended, because `ottla cluster health` waits for it.
+const FIRST_INTERVAL: Duration = Duration::from_millis(200);
 /// A partition is overdue if it has neither caught up nor made progress for this long.
 const STALL_MAX: Duration = Duration::from_secs(60);
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(60);
@@ -50,14 +52,18 @@ struct Monitor {
     topics: BTreeMap<String, Reporter>,
     backlog: Backlog,
     promotion: Option<Reporter>,
+    /// `None` once each partition that this broker leads has been copied or has stopped.
+    first_check: Option<Reporter>,
 }
 
 pub(super) fn start(run: &Arc<Run>) -> JobHandle {
+    let board = run.node.board();
     let monitor = Monitor {
         run: Arc::clone(run),
         topics: BTreeMap::new(),
         backlog: Backlog::default(),
         promotion: None,
+        first_check: Some(board.first_check(CopyKind::Link, "checking the source", &run.name)),
     };
     let reporter = run.reporter("catching up with the source", &run.name);
     super::start_alone("link-monitor", reporter, monitor)
@@ -68,8 +74,9 @@ impl Job for Monitor {
         let Some(link) = self.run.stored() else {
             return Ok(Next::Idle(INTERVAL));
         };
+        let all = self.run.reported();
         match link.state {
-            State::Following => self.report_progress(),
+            State::Following => self.report_progress(&all),
             _ => self.expect_no_progress(),
         }
         if link.state.has_ended() {
@@ -84,14 +91,38 @@ impl Job for Monitor {
         }
         context.reporter.set_deadline(self.backlog.overdue_at);
         context.reporter.set_paused(link.state == State::Paused);
+        if self.first_check.is_some() && link.state == State::Following && !self.is_checked(&all) {
+            let has_failure = all.iter().any(|one| one.current_failure().is_some());
+            return Ok(Next::Idle(if has_failure {
+                INTERVAL
+            } else {
+                FIRST_INTERVAL
+            }));
+        }
+        self.first_check = None;
         Ok(Next::Idle(INTERVAL))
     }
 }
 
 impl Monitor {
-    fn report_progress(&mut self) {
+    /// Whether `all` has the outcome of a check for each partition that this broker leads. A
+    /// replica without a leader counts too, because a broker is elected only after it has started.
+    fn is_checked(&self, all: &[Progress]) -> bool {
+        let node = &self.run.node;
+        let is_known = |one: &Progress| one.heard_ms.is_some() || one.health == Health::Stopped;
+        node.copies(&self.run.name).iter().all(|topic| {
+            topic.partitions().all(|(at, leader)| {
+                if leader < 0 {
+                    return node.log_start_offset(topic.id, at.1).is_none();
+                }
+                let found = all.binary_search_by(|one| one.at.cmp(&at));
+                leader != node.id() || found.is_ok_and(|index| is_known(&all[index]))
+            })
+        })
+    }
+
+    fn report_progress(&mut self, all: &[Progress]) {
         let run = &self.run;
-        let all = run.reported();
         let behind = all.iter().filter_map(Progress::lag_records);
         self.backlog
             .note(behind.fold(0, i64::saturating_add), now());

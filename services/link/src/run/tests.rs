@@ -107,8 +107,10 @@ fn a_hung_link_is_overdue_until_it_is_paused_or_promoted_and_delays_no_other() {
     };
     let in_an_hour = || broker.board.findings(now() + Duration::from_secs(3600));
     let condition_of = |name: &str| {
-        let finding = in_an_hour().into_iter().find(|it| it.subject.name == name);
-        finding.map(|it| it.condition)
+        let all = in_an_hour().into_iter();
+        let mut all = all.filter(|it| it.condition != Condition::Unchecked);
+        all.find(|it| it.subject.name == name)
+            .map(|it| it.condition)
     };
 
     change_to(State::Following);
@@ -135,4 +137,22 @@ fn a_hung_link_is_overdue_until_it_is_paused_or_promoted_and_delays_no_other() {
 
     change_to(State::Promoted);
     until(|| conditions().is_empty());
+}
+
+#[test]
+fn a_link_that_has_stopped_is_unchecked_until_its_stop_is_reported() {
+    let broker = Arc::new(Broker::default());
+    let links = Links::new(Arc::clone(&broker) as _);
+    links.look_again();
+    until(|| {
+        let findings = broker.board.findings(now());
+        let has = |name: &str, is_wanted: fn(&Condition) -> bool| {
+            let mut all = findings.iter();
+            all.any(|it| it.subject.name == name && is_wanted(&it.condition))
+        };
+        assert!(has("hung", |it| *it == Condition::Unchecked));
+        let is_unchecked = has("torn", |it| *it == Condition::Unchecked);
+        assert!(is_unchecked || has("torn/orders", |it| matches!(it, Condition::Failing(_))));
+        !is_unchecked
+    });
 }

@@ -97,6 +97,7 @@ impl Committing {
         }
         let committer = self.committer.insert(committer);
         committed?;
+        self.status.lock().is_checked = true;
         let Some(publisher) = &self.publisher else {
             return committer.sweep(topic.retention, None);
         };

@@ -53,7 +53,9 @@ impl Job for Reading {
     fn step(&mut self, _: &Context) -> Result<Next, Failure> {
         let began = now();
         self.read().map_err(failure)?;
-        let interval = self.status.lock().topic.interval;
+        let mut status = self.status.lock();
+        status.is_checked = true;
+        let interval = status.topic.interval;
         Ok(Next::Succeeded(interval.saturating_sub(elapsed(began))))
     }
 }

@@ -23,6 +23,8 @@ pub(super) struct Status {
     needed: Vec<i64>,
     /// The last time at which a commit began, read records or sent a request to the store.
     pub(super) progressed_at: Instant,
+    /// Whether a commit, or a read of another broker's commits, has succeeded.
+    pub(super) is_checked: bool,
 }
 
 impl Status {
@@ -33,6 +35,7 @@ impl Status {
             losses: Vec::new(),
             needed: Vec::new(),
             progressed_at: now,
+            is_checked: false,
         }
     }
 

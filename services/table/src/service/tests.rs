@@ -101,6 +101,11 @@ fn a_commit_that_hangs_becomes_overdue_also_while_the_store_hangs() {
         let start = now();
         let host = Hanging::default();
         let _service = Service::start(&tables, None, host.clone(), &board);
+        let is_unchecked = || {
+            let mut all = board.findings(start).into_iter();
+            all.any(|it| it.condition == Condition::Unchecked)
+        };
+        assert!(is_unchecked());
         let overdue = |at| {
             let mut all = board.findings(at).into_iter();
             all.find(|it| matches!(it.condition, Condition::Overdue(_)))
@@ -113,6 +118,7 @@ fn a_commit_that_hangs_becomes_overdue_also_while_the_store_hangs() {
         wait_for_poll();
         let finding = overdue(start + HOUR).unwrap();
         assert_eq!(finding.subject.name, "t");
+        assert!(is_unchecked());
         assert_eq!(overdue(start + ALLOWED), None);
         wait_for_poll();
         assert_eq!(overdue(start + HOUR), Some(finding));

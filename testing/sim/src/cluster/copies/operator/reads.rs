@@ -9,6 +9,7 @@ use ottla_client::health::find_problems;
 use ottla_client::state::Remote;
 use ottla_link::admin;
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::health::COPIES_UNCHECKED;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::private_tags::REPORT_TAG;
@@ -297,7 +298,9 @@ impl Operator {
     pub(super) fn survey(&self, cluster: &mut Cluster, side: Side) -> Verdict<Health> {
         let mut problems = Vec::new();
         for problem in find_problems(cluster)?.problems {
-            if problem.is_about_copies() {
+            if problem.is(COPIES_UNCHECKED) {
+                return not_yet(format!("health in {side} is incomplete: {problem:?}"));
+            } else if problem.is_about_copies() {
                 let id = problem.id;
                 problems.push(Problem { id, of: problem.of });
             } else if problem.id.starts_with("brokers_") {
