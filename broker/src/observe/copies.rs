@@ -86,8 +86,8 @@ fn kind_of(finding: &Finding) -> Kind {
             let named = COPY_KINDS.iter().find(|kind| kind.id == failure.id);
             named.copied().unwrap_or(failing)
         }
-        Condition::Paused if finding.subject.kind == CopyKind::Link => health::LINK_PAUSED,
-        Condition::Paused | Condition::Overdue(_) => overdue,
+        Condition::Paused(_) if finding.subject.kind == CopyKind::Link => health::LINK_PAUSED,
+        Condition::Paused(_) | Condition::Overdue(_) => overdue,
         Condition::Unchecked => health::COPIES_UNCHECKED,
         Condition::Missed(_) => missed,
     }
@@ -109,7 +109,14 @@ fn of_progress(kind: Kind, findings: &[Finding]) -> Option<Problem> {
                 ("", format!("{duty}: {}", failure.cause))
             }
             Condition::Overdue(by) => ("", format!("{duty} is overdue by {} s", by.as_secs())),
-            Condition::Paused => ("", format!("{duty} is paused")),
+            Condition::Paused(pause) if pause.stopped_topics.is_empty() => {
+                ("", format!("{duty} is paused"))
+            }
+            Condition::Paused(pause) => {
+                let topics = pause.stopped_topics.join(", ");
+                let text = format!("{duty} is paused, and topics have stopped: {topics:.300}");
+                ("", text)
+            }
             Condition::Unchecked => ("", (*duty).to_owned()),
             Condition::Missed(_) => continue,
         };

@@ -65,12 +65,18 @@ pub struct Loss {
     pub offsets: Range<i64>,
 }
 
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Pause {
+    /// The topics that have stopped for a cause other than the pause.
+    pub stopped_topics: Vec<String>,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Condition {
     Failing(Failure),
     /// The work is this much later than its deadline.
     Overdue(Duration),
-    Paused,
+    Paused(Pause),
     /// The broker has started, and does not know yet whether the copy has stopped or has losses.
     Unchecked,
     Missed(Loss),
@@ -94,7 +100,7 @@ struct Status {
     subject: Subject,
     streak: Option<Streak>,
     deadline: Option<Instant>,
-    is_paused: bool,
+    pause: Option<Pause>,
     is_unchecked: bool,
     losses: Vec<Loss>,
     /// Whether a failure was logged and the recovery was not.
@@ -106,7 +112,7 @@ impl Status {
         let streak = self.streak.as_ref().filter(|streak| streak.is_reported);
         let deadline = self.deadline.filter(|deadline| *deadline < now);
         let progress = match (streak, deadline) {
-            _ if self.is_paused => Some(Condition::Paused),
+            _ if self.pause.is_some() => self.pause.clone().map(Condition::Paused),
             _ if self.is_unchecked => Some(Condition::Unchecked),
             (Some(streak), _) => Some(Condition::Failing(streak.last.clone())),
             (None, deadline) => deadline.map(|deadline| Condition::Overdue(now - deadline)),
@@ -138,7 +144,7 @@ impl Board {
             subject: Subject { kind, duty, name },
             streak: None,
             deadline: None,
-            is_paused: false,
+            pause: None,
             is_unchecked: false,
             losses: Vec::new(),
             must_log_recovery: false,
@@ -253,8 +259,8 @@ impl Reporter {
     }
 
     /// Work that an operator has paused is neither failing nor overdue.
-    pub fn set_paused(&self, is_paused: bool) {
-        self.update(|status| status.is_paused = is_paused);
+    pub fn set_pause(&self, pause: Option<Pause>) {
+        self.update(|status| status.pause = pause);
     }
 
     /// Replaces the known losses. The copy must store them, because the board does not.
@@ -350,8 +356,8 @@ mod tests {
             offsets: 5..9,
         };
         reporter.set_losses(vec![loss.clone()]);
-        reporter.set_paused(true);
-        let expected = [Condition::Paused, Condition::Missed(loss)];
+        reporter.set_pause(Some(Pause::default()));
+        let expected = [Condition::Paused(Pause::default()), Condition::Missed(loss)];
         assert_eq!(conditions(&board, now + SECOND), expected);
     }
 }

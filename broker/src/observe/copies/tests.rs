@@ -13,7 +13,7 @@ use ottla_protocol::messages as api;
 use ottla_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use ottla_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use ottla_protocol::types::{BrokerId, TopicId};
-use ottla_service::Loss;
+use ottla_service::{Loss, Pause};
 
 use super::*;
 use crate::handlers::testing::TestBroker;
@@ -146,8 +146,12 @@ fn a_paused_link_is_a_remark() {
     let test = TestBroker::new();
     let link = test.broker.copies.reporter(CopyKind::Link, "copying", "l");
     link.set_deadline(Some(test.now));
-    link.set_paused(true);
+    link.set_pause(Some(Pause::default()));
     assert_eq!(found(&test), ["link_paused: l: copying is paused"]);
+    let stopped_topics = vec!["a".to_owned(), "b".to_owned()];
+    link.set_pause(Some(Pause { stopped_topics }));
+    let named = "link_paused: l: copying is paused, and topics have stopped: a, b";
+    assert_eq!(found(&test), [named]);
     assert!(later(&test)[0].is_remark());
 }
 

@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_platform::now;
-use ottla_service::{Context, CopyKind, Failure, FailureKind, Job, JobHandle, Next, Reporter};
+use ottla_service::{
+    Context, CopyKind, Failure, FailureKind, Job, JobHandle, Next, Pause, Reporter,
+};
 
 use super::Run;
 use crate::definition::State;
@@ -90,7 +92,8 @@ impl Job for Monitor {
             self.promotion = Some(reporter);
         }
         context.reporter.set_deadline(self.backlog.overdue_at);
-        context.reporter.set_paused(link.state == State::Paused);
+        let pause = (link.state == State::Paused).then(|| pause_of(&all));
+        context.reporter.set_pause(pause);
         if self.first_check.is_some() && link.state == State::Following && !self.is_checked(&all) {
             let has_failure = all.iter().any(|one| one.current_failure().is_some());
             return Ok(Next::Idle(if has_failure {
@@ -102,6 +105,13 @@ impl Job for Monitor {
         self.first_check = None;
         Ok(Next::Idle(INTERVAL))
     }
+}
+
+fn pause_of(all: &[Progress]) -> Pause {
+    let stopped = all.iter().filter(|one| one.health == Health::Stopped);
+    let mut stopped_topics = Vec::from_iter(stopped.map(|one| one.at.0.clone()));
+    stopped_topics.dedup();
+    Pause { stopped_topics }
 }
 
 impl Monitor {

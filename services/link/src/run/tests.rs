@@ -1,6 +1,6 @@
 //! What links report while their jobs hang.
 
-use ottla_service::Condition;
+use ottla_service::{Condition, Pause};
 use ottla_testkit::wait::until;
 
 use super::*;
@@ -124,7 +124,9 @@ fn a_hung_link_is_overdue_until_it_is_paused_or_promoted_and_delays_no_other() {
 
     change_to(State::Paused);
     let conditions = || Vec::from_iter(in_an_hour().into_iter().map(|it| it.condition));
-    until(|| conditions() == [Condition::Paused, Condition::Paused]);
+    let stopped_topics = vec!["orders".to_owned()];
+    let paused = [Pause::default(), Pause { stopped_topics }].map(Condition::Paused);
+    until(|| conditions() == paused);
 
     change_to(State::Following);
     until(|| matches!(condition_of("hung/orders"), Some(Condition::Overdue(_))));
