@@ -414,9 +414,11 @@ fn after_a_failover_the_old_source_follows_and_sets_aside_what_only_it_has() -> 
         refused(a, &by_pattern, "has other schemas")?;
     }
     assert_eq!(json(a, "link list")?, serde_json::json!([]));
+    ottla(a, "topic config torn --set retention.ms=987654321012")?;
     ottla(a, &format!("{back} --set-aside"))?;
     soon_equal(b, a, "whole")?;
     soon_equal(b, a, "torn")?;
+    assert!(ottla(a, "topic config torn -o json")?.contains("987654321012"));
     soon_says(a, "schema list", "newer")?;
     assert!(!ottla(a, "schema list")?.contains("stranded"));
     assert_eq!(values(a, "set-aside-1.torn")?, "only here");

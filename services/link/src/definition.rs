@@ -18,6 +18,7 @@ pub(crate) const ROUND: &str = "round";
 pub(crate) const STOPPED_PREFIX: &str = "stopped.";
 pub(crate) const MISSED_PREFIX: &str = "missed.";
 pub(crate) const FOLLOWED_PREFIX: &str = "followed.";
+pub(crate) const KEPT_PREFIX: &str = "kept.";
 pub const BEGAN_PREFIX: &str = "began.";
 pub(crate) const FIRST_FETCH_PREFIX: &str = "first.";
 pub(crate) const CHECKED_PREFIX: &str = "checked.";
@@ -75,6 +76,9 @@ pub struct Link {
     /// For each topic name, the [`crate::follow::record`] of the settings last copied from the
     /// source.
     pub followed: Keys,
+    /// For each name of a topic that was set aside and is not yet created again: the settings that
+    /// the new copy keeps, as a JSON object.
+    pub kept: Keys,
     /// For each topic name, the source's start offsets when copying [began](crate::gaps::began).
     pub began: Keys,
     /// For each compacted partition whose first copy took several fetches: the offset below which
@@ -117,6 +121,7 @@ impl Link {
             missed: below(MISSED_PREFIX),
             lacks: below(LACKS_PREFIX),
             followed: below(FOLLOWED_PREFIX),
+            kept: below(KEPT_PREFIX),
             began: below(BEGAN_PREFIX),
             first_fetches: below(FIRST_FETCH_PREFIX),
             checked: below(CHECKED_PREFIX),

@@ -5,8 +5,9 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::{At, Leaders};
+use ottla_client::cluster::{Cluster, accepted};
+use ottla_client::configuration::SOURCE_TOPIC;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::mirror::{BatchRange, Limits, MIRROR_OF};
 use ottla_client::retry::Backoff;
@@ -14,9 +15,10 @@ use ottla_client::topics;
 use ottla_protocol::continuity::{self, Comparison, Continuity, Evidence, Position};
 use ottla_protocol::types::Offset;
 
-use super::stored::{set_mark, timed_out};
+use super::stored::{self, set_mark, timed_out};
 use crate::compare::{Batch, batches, divergence};
-use crate::definition::unproven_mark;
+use crate::definition::{KEPT_PREFIX, Keys, unproven_mark};
+use crate::follow;
 use crate::layout::{Layout, Topic};
 
 pub(super) struct ClusterPair<'a> {
@@ -168,6 +170,7 @@ impl ClusterPair<'_> {
             )?;
         }
         self.here.release(&aside)?;
+        keep_settings(self.here, name, link)?;
         // A deleted `_schemas` would be kept, and block the registry. Its records are safe in the
         // source and in the topic that was set aside.
         let delete = match name == ottla_protocol::schema_id::SCHEMAS_TOPIC {
@@ -186,6 +189,26 @@ impl ClusterPair<'_> {
             .for_each(|one| self.here.log_notice(&format!("  {one}")));
         Ok(())
     }
+}
+
+/// Stores the settings that a topic would keep if copying resumed at its end. The link creates the
+/// new copy with them, so the source's retention never applies in between.
+fn keep_settings(here: &mut Cluster, name: &str, link: &str) -> Outcome {
+    let mut settings = Keys::new();
+    for result in stored::describe_topics(here, &[name.to_owned()], None)? {
+        let doing = format!("reading the settings of topic \"{name}\"");
+        accepted(&doing, result.error_code, result.error_message)?;
+        for one in result.configs {
+            let value = one.value.filter(|_| one.config_source == SOURCE_TOPIC);
+            settings.extend(value.map(|value| (one.name.to_string(), value.to_string())));
+        }
+    }
+    let own = BTreeMap::from_iter(follow::own(&settings, ""));
+    let kept = (
+        format!("{KEPT_PREFIX}{name}"),
+        serde_json::to_string(&own).ok(),
+    );
+    stored::change(here, link, [kept])
 }
 
 /// Sends a request to a partition's leader. Retries while leadership changes or the leader does not

@@ -25,7 +25,8 @@ use ottla_service::{Context, Failure, FailureKind, Job, JobHandle, Next, pick_ow
 use super::Run;
 use crate::admin::stored;
 use crate::definition::{
-    BEGAN_PREFIX, CHECKED_PREFIX, FOLLOWED_PREFIX, Keys, Link, State, TRUNCATED_PREFIX, mark,
+    BEGAN_PREFIX, CHECKED_PREFIX, FOLLOWED_PREFIX, KEPT_PREFIX, Keys, Link, State,
+    TRUNCATED_PREFIX, mark,
 };
 use crate::layout::{Layout, LocalTopic, Topic};
 use crate::report::{Line, Round, failed};
@@ -323,10 +324,17 @@ impl MetadataSync<'_> {
             (last != Some(&record)).then(|| (format!("{FOLLOWED_PREFIX}{name}"), Some(record)));
         let Some(copy) = copy else {
             self.records.extend(news);
+            // The old topic may have been set aside since this round has read the link.
+            let kept = run.stored().and_then(|mut link| link.kept.remove(name));
+            let kept = kept.and_then(|json| serde_json::from_str::<Keys>(&json).ok());
+            wanted.extend(kept.unwrap_or_default());
             wanted.insert(MIRROR_OF.to_owned(), mark(&self.link.name, topic.id));
             let new = topics::new_topic(name, topic.count(), -1, &Vec::from_iter(wanted));
             return Ok(Some(new));
         };
+        if self.link.kept.contains_key(name) {
+            self.records.push((format!("{KEPT_PREFIX}{name}"), None));
+        }
         if copy.leaders.len() < topic.partitions.len() {
             run.write(|| topics::add_partitions(here, name, topic.count(), false))?;
         }
