@@ -987,6 +987,61 @@ fn a_loss_ends_when_the_copy_would_have_removed_the_records_too() -> Result<()> 
 }
 
 #[test]
+fn the_tables_and_the_archive_of_a_copy_report_what_its_link_has_missed() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let source = Broker::start_ours(quick)?;
+    let copy = Broker::start_ours(|it| {
+        quick(it)
+            .with("ottla.table.url", folder.path().join("tables").display())
+            .with("ottla.archive.url", folder.path().join("archive").display())
+            .with("ottla.archive.interval.ms", 500)
+    })?;
+    let (a, b) = (source.bootstrap(), copy.bootstrap());
+    // Each topic has the kind of table that it is named after.
+    let topics = ["log", "state"];
+    ottla(a, "topic create log state -p 1")?;
+    ottla(a, "produce log -k a 1; produce state -k a 1")?;
+    ottla(b, &format!("link create l --from {a} --topics .*"))?;
+    for topic in topics {
+        soon_equal(a, b, topic)?;
+        let keys = "--set retention.ms=-1 --set ottla.table.commit.interval.ms=500";
+        ottla(
+            b,
+            &format!("topic config {topic} {keys} --set ottla.table={topic}"),
+        )?;
+        eventually(|| ottla(b, &format!("table verify {topic}")))?;
+    }
+    eventually(|| ottla(b, "backup verify"))?;
+    ottla(b, "link pause l")?;
+    for topic in topics {
+        ottla(
+            a,
+            &format!("produce {topic} -k a 2; produce {topic} -k b 3"),
+        )?;
+        ottla(a, &format!("topic trim {topic} --before 2 --yes"))?;
+    }
+    ottla(b, "link resume l")?;
+    for topic in topics {
+        soon_says(b, &format!("consume {topic} -e"), "1\n3")?;
+        let offsets = "from offset 1 to 1";
+        refused(b, &format!("table verify {topic}"), offsets)?;
+        soon_says(b, &format!("table describe {topic}"), offsets)?;
+    }
+    soon_says(b, "backup verify", "missed records in 2 places")?;
+    ottla(b, "link promote l")?;
+    for id in ["tables_missed_records", "archive_missed_records"] {
+        soon_says(b, "cluster health -o json", id)?;
+    }
+
+    // Only the state table is whole again when the log starts after the gap.
+    for topic in topics {
+        ottla(b, &format!("topic trim {topic} --before 2 --yes"))?;
+    }
+    eventually(|| ottla(b, "table verify state"))?;
+    soon_says(b, "table verify log", "has missed records")
+}
+
+#[test]
 fn a_link_that_is_created_again_follows_only_what_matches_now() -> Result<()> {
     let (source, copy) = (Broker::start_ours(quick)?, Broker::start_ours(quick)?);
     let (a, b) = (source.bootstrap(), copy.bootstrap());

@@ -1,7 +1,7 @@
 //! The queries that are sent to a replica, and its answers. They are encoded as MessagePack with
 //! named fields, in a tagged field of an otherwise empty ListOffsets request or response.
 
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
 use bytes::Bytes;
 use ottla_protocol::continuity::{Epochs, Evidence};
@@ -244,6 +244,17 @@ pub struct CutPosition {
     /// would reveal its transactions.
     #[serde(default)]
     pub ends_in_transaction: bool,
+    /// What links have missed of this partition. It stays after a promotion.
+    #[serde(default)]
+    pub link_gaps: Vec<LinkGap>,
+}
+
+/// Offsets at which a mirror may lack records of its source. Its log need not show that: it may
+/// have older records there, or a hole that looks like compaction.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct LinkGap {
+    pub offsets: Range<i64>,
+    pub found_ms: i64,
 }
 
 /// The offset bounds of a replica's log, and how far back it can rebuild states exactly.

@@ -10,6 +10,8 @@ use ottla_controller::MetadataImage;
 use ottla_controller::record::ConfigResource;
 pub use ottla_metrics::LinkSample;
 use ottla_protocol::link::{FROM, LOSSES};
+use ottla_protocol::types::TopicId;
+pub use ottla_state::query::LinkGap;
 
 /// Like telemetry subscriptions (`telemetry.rs`), a link is stored as the config of a group with
 /// this name prefix, which earlier versions can read.
@@ -31,6 +33,8 @@ pub trait Runner: Send + Sync {
     fn counted_ms(&self, topic: &str, partition: i32) -> Option<i64>;
     /// For a mirror partition, the source's log start offset when the link began to copy it.
     fn first_due(&self, topic: &str, partition: i32) -> Option<i64>;
+    /// What links have missed of a partition, also of one that is no longer a mirror.
+    fn gaps(&self, topic: TopicId, partition: i32) -> Vec<LinkGap>;
     fn samples(&self) -> Vec<LinkSample>;
 }
 

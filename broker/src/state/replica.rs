@@ -12,7 +12,7 @@ use ottla_replica::cleaner::YieldPolicy;
 use ottla_replica::log_dirs::DiskSpace;
 use ottla_replica::partition::{Isolation, Partition, PartitionError, ReadFrom, Reading};
 use ottla_state::Refusal;
-use ottla_state::query::{Bounds, CutPoint, Kept};
+use ottla_state::query::{Bounds, CutPoint, Kept, LinkGap};
 use ottla_state_engine::partition::{Replica, Source};
 use ottla_storage::disk::{Disk, RecordData};
 use ottla_storage::layout::partition_dir;
@@ -188,6 +188,13 @@ impl Replica for Hosted<'_> {
                 "the partition's new leader does not know the high watermark yet",
             ))
         }
+    }
+
+    fn link_gaps(&self) -> Vec<LinkGap> {
+        let links = self.states.links.as_ref();
+        links.map_or_else(Vec::new, |links| {
+            links.gaps(self.partition.topic_id, self.partition.index)
+        })
     }
 
     fn epoch_at(&self, offset: i64) -> Result<i32, Refusal> {

@@ -216,7 +216,7 @@ fn run_verify(args: &VerifyArgs, cluster: &mut Cluster, client: &ClientArgs) -> 
     if !report.missed.is_empty() {
         let what = format!("the table has missed records of \"{topic}\"");
         return Err(Fault::new("E2115", Exit::Unhealthy, what)
-            .why("a trim or a nearly full disk removes records without waiting for the table")
+            .why("a trim, a nearly full disk or the source of a link has removed them too early")
             .hint("the table goes on, and its other rows can be used"));
     }
     if report.not_compared > 0 && client.output == OutputFormat::Table {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use ottla_broker::services::links::{self, LinkSample, Runner};
+use ottla_broker::services::links::{self, LinkGap, LinkSample, Runner};
 use ottla_client::cluster::{ClientOptions, Cluster};
 use ottla_client::error::Error;
 use ottla_client::mirror::MIRROR_OF;
@@ -194,6 +194,18 @@ impl Runner for LinkService {
         let keys = links::keys(&image, link_of(mark)?)?;
         let began = keys.get(format!("{BEGAN_PREFIX}{topic}").as_str())?;
         gaps::first_due(began, partition)
+    }
+
+    fn gaps(&self, topic: TopicId, partition: i32) -> Vec<LinkGap> {
+        let Some(broker) = self.local.get() else {
+            return Vec::new();
+        };
+        let image = broker.metadata.image();
+        let stored = gaps::of_partition(links::losses(&image), topic, partition);
+        Vec::from_iter(stored.into_iter().map(|gap| LinkGap {
+            offsets: gap.offsets,
+            found_ms: gap.found_ms,
+        }))
     }
 
     fn samples(&self) -> Vec<LinkSample> {

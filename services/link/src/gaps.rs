@@ -4,8 +4,10 @@
 //! again. Its key contains its offsets, and it is replaced only by a gap that covers it. A former
 //! leader that stores a gap late therefore cannot hide another.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
+use std::sync::Arc;
 
 use ottla_protocol::types::TopicId;
 use serde::{Deserialize, Serialize};
@@ -92,6 +94,18 @@ pub(crate) fn parse(keys: &Keys) -> Vec<Gap> {
     let mut gaps = Vec::from_iter(values.flat_map(|value| serde_json::from_str::<Gap>(value)));
     gaps.sort_by_key(|gap| (gap.topic_id, gap.partition, gap.offsets.start));
     gaps
+}
+
+/// Returns the stored gaps of one partition.
+pub fn of_partition(
+    keys: &BTreeMap<Arc<str>, Arc<str>>,
+    topic_id: TopicId,
+    partition: i32,
+) -> Vec<Gap> {
+    let prefix = format!("{topic_id}.{partition}.");
+    let later = keys.range(Arc::<str>::from(prefix.as_str())..);
+    let own = later.take_while(|(key, _)| key.starts_with(&prefix));
+    Vec::from_iter(own.flat_map(|(_, value)| serde_json::from_str::<Gap>(value)))
 }
 
 /// Adds a gap to those of its partition and kind. Returns `None` if one of them covers it.

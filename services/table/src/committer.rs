@@ -14,7 +14,7 @@ use ottla_state::topic::ResolvedCut;
 use ottla_state::{At, Brokers, StateError};
 
 use crate::draft::Draft;
-use crate::losses::{Gap, History, Logs};
+use crate::losses::{Gap, History, Logs, existed_at, link_gaps};
 use crate::metadata::{Metadata, Snapshot};
 use crate::properties::{Definition, Properties};
 use crate::store::{Head, Part, TableStore, Tables};
@@ -83,7 +83,15 @@ impl Committer {
             return Err(StateError::UnknownTopic(self.topic.clone()).into());
         }
         let mut step = properties.position.step(source.brokers, &cut)?;
-        if step.truncated.is_empty() && step.to.has_offsets_of(&properties.position) {
+        let had_table = |time_ms: i64| match (&self.history, &self.head) {
+            (Some(history), _) if is_new => history(time_ms),
+            (_, Some(head)) if !is_new => Ok(existed_at(head, time_ms)),
+            _ => Ok(false),
+        };
+        let gaps = link_gaps(&step.answers, &properties, &had_table)?;
+        let has_other_gaps = properties.note_link_gaps(&gaps);
+        let is_idle = step.truncated.is_empty() && step.to.has_offsets_of(&properties.position);
+        if is_idle && !has_other_gaps {
             return self.expire(retention);
         }
         if !step.truncated.is_empty() {
@@ -124,6 +132,7 @@ impl Committer {
             if !step.truncated.is_empty() {
                 table.properties.truncated = draft.version;
             }
+            table.properties.note_link_gaps(&gaps);
             match values {
                 Some(values) => table.set_state(draft, source, &cut, step, values)?,
                 None => table.append(draft, source, &cut, step)?,

@@ -1,7 +1,8 @@
 //! Decides which gaps in a topic's log are losses of its log table.
 //!
-//! A gap is a loss if the records were removed while the topic had the table. A state table has no
-//! losses: it mirrors the records that the log has, and is rebuilt from them after a gap.
+//! A gap is a loss if the records were removed while the topic had the table. A state table
+//! mirrors the records that the log has, and is rebuilt from them after a gap. Both kinds lack what
+//! a link has missed.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -12,8 +13,11 @@ use ottla_protocol::mirror::MIRROR_OF;
 use ottla_protocol::types::LeaderEpoch;
 use ottla_state::Brokers;
 use ottla_state::cluster::{self, HistoryError, HistoryResult, PastCluster, When};
-use ottla_state::query::Bounds;
+use ottla_state::query::{Bounds, CutPosition};
 use ottla_state::topic::ResolvedCut;
+
+use crate::properties::Properties;
+use crate::store::Head;
 
 /// A partition, and offsets at which records may have been removed.
 pub type Gap = (i32, Range<i64>);
@@ -72,6 +76,34 @@ impl Logs {
         gaps.retain(|gap| removed_ms(gap) >= Some(since_ms));
         Ok(gaps)
     }
+}
+
+/// Returns the gaps of links that a table has too. Those are the gaps in the log, and for a log
+/// table also older ones if `had_table` is true for the time at which they were found.
+pub(crate) fn link_gaps(
+    answers: &[CutPosition],
+    properties: &Properties,
+    had_table: &dyn Fn(i64) -> Outcome<bool>,
+) -> Outcome<Vec<Gap>> {
+    let is_log = properties.definition.is_log();
+    let starts = properties.position.starts();
+    let mut gaps = Vec::new();
+    for (at, answer) in answers.iter().enumerate() {
+        let start = starts.0.get(at).copied().filter(|_| is_log);
+        let start = start.unwrap_or(answer.bounds.log_start);
+        for gap in &answer.link_gaps {
+            if gap.offsets.end > start || (is_log && had_table(gap.found_ms)?) {
+                gaps.push((at as i32, gap.offsets.clone()));
+            }
+        }
+    }
+    Ok(gaps)
+}
+
+/// Whether the table's snapshots show that it existed at a time.
+pub(crate) fn existed_at(head: &Head, time_ms: i64) -> bool {
+    let mut snapshots = head.metadata.snapshots.iter();
+    snapshots.any(|it| it.timestamp_ms <= time_ms)
 }
 
 /// Returns the cluster's metadata at a time, or at the start of its history if that is later.

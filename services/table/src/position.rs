@@ -37,6 +37,8 @@ pub(crate) struct Step {
     pub(crate) truncated: BTreeMap<i32, i64>,
     /// The offsets at which records may have been removed before they were read.
     pub(crate) missing: Vec<(i32, Range<i64>)>,
+    /// The leaders' last answers, by partition.
+    pub(crate) answers: Vec<CutPosition>,
 }
 
 impl PartitionPosition {
@@ -201,6 +203,7 @@ impl Position {
             records: Vec::new(),
             truncated,
             missing: Vec::new(),
+            answers: Vec::new(),
         };
         for (at, committed) in committed.into_iter().enumerate() {
             let old = &from.0[at];
@@ -235,6 +238,7 @@ impl Position {
                 undecided: committed.undecided,
             });
         }
+        step.answers = cut_positions;
         Ok(step)
     }
 }
@@ -271,6 +275,7 @@ mod tests {
             torn: Offsets::default(),
             plain_end: None,
             ends_in_transaction: false,
+            link_gaps: Vec::new(),
         }
     }
 

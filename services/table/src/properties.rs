@@ -60,7 +60,7 @@ pub struct Properties {
     /// The version whose commit last changed the columns. All later files have the same schema.
     pub(crate) columns_since: i64,
     pub position: Position,
-    /// The partitions and offsets at which a log table may lack records.
+    /// The partitions and offsets at which the table may lack records.
     pub missing: Vec<Gap>,
     /// The last version whose commit followed a truncation of the log, or 0.
     pub(crate) truncated: i64,
@@ -115,13 +115,34 @@ impl Properties {
         BTreeMap::from(all.map(|(key, value)| (key.to_owned(), value)))
     }
 
-    pub(crate) fn note_missing(&mut self, partition: i32, offsets: Range<i64>) {
-        let is_full = self.missing.len() >= MISSING_MAX;
-        match self.missing.iter_mut().rfind(|one| one.0 == partition) {
-            Some((_, last)) if is_full || (last.start..=last.end).contains(&offsets.start) => {
-                *last = last.start.min(offsets.start)..last.end.max(offsets.end);
-            }
-            _ => self.missing.push((partition, offsets)),
+    /// Adds a range, and joins it with those that it touches.
+    pub(crate) fn note_missing(&mut self, partition: i32, mut offsets: Range<i64>) {
+        let touches = |one: &Gap, new: &Range<i64>| {
+            one.0 == partition && one.1.start <= new.end && new.start <= one.1.end
+        };
+        let mut place = self.missing.iter().position(|one| touches(one, &offsets));
+        if place.is_none() && self.missing.len() >= MISSING_MAX {
+            place = self.missing.iter().rposition(|one| one.0 == partition);
         }
+        while let Some(at) = place {
+            let (_, old) = self.missing.remove(at);
+            offsets = old.start.min(offsets.start)..old.end.max(offsets.end);
+            place = self.missing.iter().position(|one| touches(one, &offsets));
+        }
+        self.missing.push((partition, offsets));
+        self.missing.sort_by_key(|one| (one.0, one.1.start));
+    }
+
+    /// Adds the gaps of links, and returns whether that is a change. A state table has no other
+    /// losses, and it has those only while they are in the log.
+    pub(crate) fn note_link_gaps(&mut self, gaps: &[Gap]) -> bool {
+        let before = self.missing.clone();
+        if !self.definition.is_log() {
+            self.missing.clear();
+        }
+        for (partition, offsets) in gaps {
+            self.note_missing(*partition, offsets.clone());
+        }
+        self.missing != before
     }
 }

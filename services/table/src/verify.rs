@@ -2,7 +2,7 @@
 //!
 //! The brokers rebuild the state at the snapshot's cut, without anything that the committer keeps.
 //! Every row is read from its Parquet file, and compared with what its record converts to. Records
-//! that a log table has missed are in neither, so they are reported apart from the differences.
+//! that a table has missed are in neither, so they are reported apart from the differences.
 
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_rows::{self as rows, Checker};
@@ -10,7 +10,7 @@ use ottla_state::topic::{Pages, RecordPosition, ResolvedCut};
 use ottla_state::{At, Brokers, Cut, Offsets, StateError};
 
 use crate::files::{Data, Files};
-use crate::losses::{Gap, Logs};
+use crate::losses::{Gap, Logs, existed_at, link_gaps};
 use crate::metadata::{Snapshot, summary};
 use crate::properties::Properties;
 use crate::store::{Head, Part, TableStore, relative};
@@ -29,7 +29,7 @@ pub struct Report {
     pub differences: u64,
     /// The first differences.
     pub listed: Vec<(RecordPosition, &'static str)>,
-    /// The offsets at which a log table may lack records, because the topic removed them first.
+    /// The offsets at which the table may lack records, because the topic or its link lost them.
     pub missed: Vec<Gap>,
 }
 
@@ -132,17 +132,21 @@ pub fn verify(
         }
     }
     comparison.find_missing(&starts)?;
+    // The logs are asked first, so a commit in between is not taken for a loss.
+    let logs = Logs::of(comparison.brokers, &comparison.cut)?;
+    let newest_head = store.head()?;
+    let newest_head = newest_head.as_ref().unwrap_or(head);
+    let mut newest = Properties::of(&newest_head.metadata)?;
+    // The next commit will store these losses.
+    let had_table = |time_ms: i64| Ok(existed_at(newest_head, time_ms));
+    let gaps = link_gaps(&cut_positions, &newest, &had_table)?;
+    newest.note_link_gaps(&gaps);
     if is_log {
-        // The logs are asked first, so a commit in between is not taken for a loss.
-        let logs = Logs::of(comparison.brokers, &comparison.cut)?;
-        let newest = store.head()?;
-        let mut newest = Properties::of(&newest.as_ref().unwrap_or(head).metadata)?;
-        // The next commit will store these losses.
         for (partition, offsets) in logs.losses_from(&newest.position.resume()) {
             newest.note_missing(partition, offsets);
         }
-        comparison.report.missed = newest.missing;
     }
+    comparison.report.missed = newest.missing;
     Ok(comparison.report)
 }
 

@@ -38,6 +38,9 @@ pub trait Replica: Source {
     fn bounds(&self) -> Result<Bounds, Refusal>;
     /// Fails unless this replica is the leader and knows its high watermark.
     fn check_leads(&self) -> Result<(), Refusal>;
+    fn link_gaps(&self) -> Vec<ottla_state::query::LinkGap> {
+        Vec::new()
+    }
     fn epoch_at(&self, offset: i64) -> Result<i32, Refusal>;
     /// Returns the end offset of the records appended up to `time_ms`, and true if record
     /// timestamps had to be used instead of append times.

@@ -9,7 +9,7 @@ use super::cutter::{CATCH_UP, is_following};
 use super::decided::{TRANSACTIONS_TOPIC, await_markers};
 use super::resolved_cut::of_each;
 use crate::brokers::{Backoff, Leaders};
-use crate::query::{Bounds, CutPoint, CutPosition, Query};
+use crate::query::{Bounds, CutPoint, CutPosition, LinkGap, Query};
 use crate::{Brokers, Refusal, StateError, TopicLayout};
 
 /// The maximum time to wait for the slowest clock to reach the time of the fastest.
@@ -23,6 +23,8 @@ pub struct Horizon {
     /// The bounds of each topic's partitions. All records appended up to `time_ms`, and all markers
     /// of commits decided by then, are below the high watermarks.
     pub topics: Vec<(TopicLayout, Vec<Bounds>)>,
+    /// What links have missed, by topic and partition.
+    pub link_gaps: BTreeMap<(TopicId, i32), Vec<LinkGap>>,
     /// The topics that did not answer, with their errors.
     pub left_out: BTreeMap<TopicId, (String, StateError)>,
 }
@@ -174,7 +176,13 @@ impl Horizon {
             let mut bounds = Vec::new();
             for (at, answer) in answers.by_ref().take(topic.partitions.len()).enumerate() {
                 match answer {
-                    Ok(position) => bounds.push(position.bounds),
+                    Ok(position) => {
+                        bounds.push(position.bounds);
+                        if !position.link_gaps.is_empty() {
+                            self.link_gaps
+                                .insert((topic.id, at as i32), position.link_gaps);
+                        }
+                    }
                     Err(refusal) => self.refused(&topic, at, refusal),
                 }
             }

@@ -12,7 +12,7 @@ use ottla_protocol::messages::DescribeClusterRequest;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_protocol::private_tags::HIDDEN_TOPICS_TAG;
 use ottla_protocol::types::{Offset, TopicId};
-use ottla_state::query::Bounds;
+use ottla_state::query::{Bounds, LinkGap};
 use ottla_state::topic::Horizon;
 use ottla_state::{StateError, TopicLayout};
 use ottla_storage::log::{AppendTimeMetadata, WindowBound};
@@ -36,6 +36,7 @@ pub struct Goal {
     pub(crate) renewed: BTreeMap<(TopicId, i32), u32>,
     /// The bounds of each log when its end offset was read.
     pub(super) bounds: BTreeMap<(TopicId, i32), Bounds>,
+    pub(super) link_gaps: BTreeMap<(TopicId, i32), Vec<LinkGap>>,
     /// The leader epochs just after the end offsets were read. No record of the backup is of a
     /// later epoch.
     pub(super) end_epochs: BTreeMap<(TopicId, i32), i32>,
@@ -104,6 +105,7 @@ impl Goal {
         for (layout, bounds) in &horizon.topics {
             goal.add(cluster, layout, bounds, &epochs);
         }
+        goal.link_gaps = horizon.link_gaps;
         for (name, error) in horizon.left_out.into_values() {
             goal.manifest
                 .lacks

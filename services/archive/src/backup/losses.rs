@@ -20,6 +20,9 @@ use crate::catalog::{Catalog, Cause, Part, arrange, unless_damaged};
 use crate::format::{Missed, MissedCause, PartitionOffsets, Topic};
 use crate::parallel::in_parallel;
 
+/// How long a link may take to store a gap that it has found.
+const GAP_DELAY_MS: i64 = 10_000;
+
 /// What is known about an archive that the brokers write, in addition to its manifests.
 #[derive(Default)]
 pub(crate) struct BrokerFacts {
@@ -50,6 +53,7 @@ impl Goal {
     ) -> Outcome<bool> {
         self.reread_mirrors(cluster)?;
         let last = catalog.last_intact(self.manifest.time_ms)?;
+        let recorded = last.missed;
         let last = BTreeMap::from_iter(last.topics.iter().map(|topic| (topic.id, topic)));
         let marks = self.manifest.partition_offsets();
         let tasks = self.tasks.clone();
@@ -60,8 +64,20 @@ impl Goal {
             if compacted.iter().any(|it| self.needs(task, now, it)) {
                 return Ok(None);
             }
-            self.losses(catalog, task, last, now, facts, &compacted)
-                .map(Some)
+            let mut losses = self.losses(catalog, task, last, now, facts, &compacted)?;
+            for offsets in self.gaps_of_link(task, last, now, facts) {
+                // A gap that has moved the log start offset is a hole already.
+                let is_hole = |it: &Missed| {
+                    (it.topic_id, it.partition) == task.of()
+                        && it.cause == MissedCause::Removed
+                        && it.offsets.start <= offsets.start
+                        && offsets.end <= it.offsets.end
+                };
+                if !losses.iter().chain(&recorded).any(is_hole) {
+                    losses.push(self.missed(task, offsets, MissedCause::Link));
+                }
+            }
+            Ok(Some(losses))
         })?;
         let mut overtaken = BTreeSet::new();
         for (task, losses) in tasks.iter().zip(&found) {
@@ -77,6 +93,26 @@ impl Goal {
         self.manifest
             .add_missed(losses.filter(|it| !overtaken.contains(&it.topic_id)));
         Ok(!overtaken.is_empty())
+    }
+
+    /// Returns the link's gaps, except for those that the log had left behind before it was
+    /// archived. Each backup records a gap again while it is in the log, so no prune ends it.
+    fn gaps_of_link(
+        &self,
+        task: &Task,
+        last: Option<&Topic>,
+        now: PartitionOffsets,
+        facts: &BrokerFacts,
+    ) -> Vec<Range<i64>> {
+        let start = facts.starts.get(&task.of()).copied();
+        let start = start.or_else(|| last.map(|last| last.offsets(task.partition).start));
+        let start = start.unwrap_or(now.start);
+        let since_ms = last.map_or(i64::MAX, |last| last.until_ms - GAP_DELAY_MS);
+        let gaps = self.link_gaps.get(&task.of()).into_iter().flatten();
+        gaps.filter(|gap| gap.offsets.end > start || gap.found_ms >= since_ms)
+            .filter(|_| !deletes_own_records(&task.topic))
+            .map(|gap| gap.offsets.clone())
+            .collect()
     }
 
     /// Reads the compacted ranges from the objects that this backup adds. The goal cannot tell

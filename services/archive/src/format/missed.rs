@@ -34,6 +34,8 @@ pub enum MissedCause {
     Compacted,
     /// The archive has these records, but a loss may have taken the markers of their transactions.
     Undecided,
+    /// The topic is a link's copy, and the link has a gap there.
+    Link,
 }
 
 impl Missed {
@@ -58,6 +60,7 @@ impl fmt::Display for Missed {
             }
             MissedCause::Removed => "removed before they were archived",
             MissedCause::Compacted => "compacted before they were archived",
+            MissedCause::Link => "missed, wholly or in part, by the link that copied the topic",
             MissedCause::Undecided => {
                 "archived, but the outcome of a transaction among them may have been missed"
             }

@@ -61,6 +61,7 @@ pub(super) fn at(replica: &dyn Replica, point: CutPoint) -> Result<CutPosition, 
         plain_end: basis.plain_end,
         ends_in_transaction: matches!(point, CutPoint::Latest)
             && ends_in_transaction(replica, &bounds)?,
+        link_gaps: replica.link_gaps(),
     })
 }
 
