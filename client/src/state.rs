@@ -6,7 +6,9 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_protocol::messages::{self as api, ListOffsetsRequest};
 use ottla_protocol::types::{BrokerId, TopicId};
-use ottla_state::query::{Reply, Request, VERSION};
+use ottla_state::query::{
+    Answer, Bounds, CutPoint, PartitionQuery, Query, Reply, Request, VERSION, Work,
+};
 use ottla_state::topic::decided::TRANSACTIONS_TOPIC;
 use ottla_state::{Brokers, Refusal, Replicas, StateError, TopicLayout, time_text};
 
@@ -45,6 +47,37 @@ impl<'a> Remote<'a> {
             watcher: Box::new(watcher),
             ..self
         }
+    }
+}
+
+/// Returns the bounds of a log from its leader, or `None` if that broker will not tell them, as
+/// Apache Kafka does not.
+pub fn bounds_of(
+    cluster: &mut Cluster,
+    leader: i32,
+    topic_id: TopicId,
+    partition: i32,
+) -> Result<Option<Bounds>, Error> {
+    let query = PartitionQuery {
+        topic_id,
+        partition,
+        ask: Query::CutPosition(CutPoint::Latest),
+    };
+    let request = Request {
+        work: Work::New(vec![query]),
+        wait_ms: 5_000,
+    };
+    let answer = match Remote::new(cluster).call(BrokerId(leader), request) {
+        Ok(Reply::Done(mut answers)) => answers.pop(),
+        Ok(Reply::Refused(refusal)) => Some(Err(refusal)),
+        Ok(Reply::Working { .. }) => Some(Err(Refusal::NotNow("the leader is busy".to_owned()))),
+        Err(StateError::NotServed) => None,
+        Err(error) => return Err(error.into()),
+    };
+    match answer {
+        Some(Ok(Answer::CutPosition(position))) => Ok(Some(position.bounds)),
+        Some(Err(Refusal::NotNow(why))) => Err(StateError::Unreachable(why).into()),
+        _ => Ok(None),
     }
 }
 

@@ -501,7 +501,9 @@ fn a_new_link_does_not_forget_the_truncation(a: &str, b: &str) -> Result<()> {
 
 /// Copies the values `a b c`. The source then loses `b` and `c`, and gets `x y` at their offsets.
 /// `hide` gets the addresses of the source and of the copy while the link cannot see the source.
+/// The new records have the leader epoch of the lost ones, unless `has_election`.
 fn after_a_hidden_truncation(
+    has_election: bool,
     hide: impl FnOnce(&str, &str) -> Result<()>,
     check: impl FnOnce(&str) -> Result<()>,
 ) -> Result<()> {
@@ -523,7 +525,11 @@ fn after_a_hidden_truncation(
     std::fs::rename(earlier, settings.data())?;
     let mut elsewhere = settings.clone();
     elsewhere.port = free_port()?;
-    let hidden = Broker::start(elsewhere)?;
+    let mut hidden = Broker::start(elsewhere)?;
+    if has_election {
+        eventually(|| client::watermarks(hidden.bootstrap(), "t", 0))?;
+        hidden = Broker::start(hidden.stop()?)?;
+    }
     ottla(hidden.bootstrap(), "produce t -k x x; produce t -k y y")?;
     hide(hidden.bootstrap(), b)?;
     hidden.stop()?;
@@ -542,7 +548,7 @@ fn a_truncation_stops_a_topic_although_the_last_copied_offset_was_compacted() ->
             Ok(())
         })
     };
-    after_a_hidden_truncation(compact, |copy| {
+    after_a_hidden_truncation(false, compact, |copy| {
         soon_says(copy, "link status l", "the source was truncated")?;
         assert_eq!(values(copy, "t")?, "a b c");
         Ok(())
@@ -554,7 +560,7 @@ fn a_gap_after_an_election_also_names_the_offsets_that_may_have_been_replaced() 
     let trim = |source: &str, _: &str| {
         ottla(source, "produce t -k y z; topic trim t --before 4 --yes").map(drop)
     };
-    after_a_hidden_truncation(trim, |copy| {
+    after_a_hidden_truncation(false, trim, |copy| {
         soon_says(copy, "link status l", "removed offsets 3 to 3")?;
         assert_eq!(gaps(copy, "l")?, ["t 0..3", "t 3..4"]);
         Ok(())
@@ -567,7 +573,7 @@ fn a_copy_with_its_own_retention_reports_a_truncation_that_a_trim_at_its_end_hid
         ottla(copy, "topic config t --set retention.ms=-1")?;
         ottla(source, "topic trim t --before 3 --yes").map(drop)
     };
-    after_a_hidden_truncation(trim, |copy| {
+    after_a_hidden_truncation(true, trim, |copy| {
         soon_has_problems(copy, &["missed_records"])?;
         assert_eq!(gaps(copy, "l")?, ["t 0..3"]);
         Ok(())
@@ -575,7 +581,17 @@ fn a_copy_with_its_own_retention_reports_a_truncation_that_a_trim_at_its_end_hid
 }
 
 #[test]
-fn a_restarted_link_reports_a_doubt_only_if_the_source_has_had_an_election() -> Result<()> {
+fn a_copy_that_follows_a_trim_at_its_end_reports_the_truncation_before_it() -> Result<()> {
+    let trim = |source: &str, _: &str| ottla(source, "topic trim t --before 3 --yes").map(drop);
+    after_a_hidden_truncation(true, trim, |copy| {
+        soon_has_problems(copy, &["missed_records"])?;
+        assert_eq!(gaps(copy, "l")?, ["t 0..3"]);
+        Ok(())
+    })
+}
+
+#[test]
+fn a_restarted_link_reports_no_gap_after_a_trim_and_a_clean_election() -> Result<()> {
     let folders = [tempfile::tempdir()?, tempfile::tempdir()?];
     let source = Broker::start(quick(Settings::new(folders[0].path())?))?;
     let a = &source.bootstrap().to_owned();
@@ -606,9 +622,9 @@ fn a_restarted_link_reports_a_doubt_only_if_the_source_has_had_an_election() -> 
     ottla(a, "topic trim t --before 3 --yes")?;
     let _source = Broker::start(source.stop()?)?;
     let _copy = Broker::start(stopped)?;
-    soon_has_problems(b, &["missed_records"])?;
-    assert_eq!(gaps(b, "l")?, ["t 0..3"]);
-    copies("d", 4)
+    copies("d", 4)?;
+    assert_eq!(gaps(b, "l")?, [""; 0]);
+    Ok(())
 }
 
 #[test]

@@ -304,12 +304,18 @@ impl Copier {
         if let Some(state) = self.states.get_mut(at) {
             state.end = end;
         }
-        let stamp_ms = range.headers().last().map(|header| header.max_timestamp);
+        let last = range.headers().last();
+        let stamp_ms = last.map(|header| header.max_timestamp);
+        let last = last.filter(|header| !range.is_lost && header.last_offset().0 + 1 == end);
+        let last_epoch = last.map(|header| header.leader_epoch);
         self.run.note(at, |progress| {
             progress.advance(end, high_watermark, stamp_ms, wall_ms());
             progress.round = self.round;
             if let Some(checked) = &mut progress.checked {
                 checked.start = checked.start.max(Offset(range.log_start_offset));
+                if end > range.from {
+                    checked.last_epoch = last_epoch.filter(|epoch| epoch.0 >= 0);
+                }
             }
             if end >= high_watermark {
                 progress.copied_ms = Some(self.asked_ms);

@@ -5,8 +5,8 @@
 //! before anything is written. After a failure or in a new leader epoch, the source must also still
 //! continue the copy, because a truncated log may have grown again since. A copy has leader epochs
 //! of its own, so its batches are the first evidence. Findings are stored in the cluster metadata
-//! before copying continues, because retention removes the evidence. The source's leader epoch is
-//! stored there too, so that a restart alone leaves no doubt.
+//! before copying continues, because retention removes the evidence. The source's leader epochs are
+//! stored there too, so that a restart or a clean election leaves no doubt.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,6 +16,7 @@ use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::At;
 use ottla_client::error::{Error, Outcome, Reason};
 use ottla_client::mirror::BatchRange;
+use ottla_client::state::bounds_of;
 use ottla_platform::{now, wall_ms};
 use ottla_protocol::continuity::{self, Comparison, Continuity, Epochs, Evidence, Position};
 use ottla_protocol::types::{LeaderEpoch, Offset};
@@ -75,9 +76,32 @@ impl Copier {
         let known = self.run.note(at, |one| one.checked).flatten();
         let known = known.filter(|known| known.end.0 >= end);
         let saved = known.is_none().then(|| saved_check(link, at, topic));
-        let saved = saved.flatten();
+        let last_epoch = known.or(saved.flatten()).and_then(|one| one.last_epoch);
+        // A source that is put back to a snapshot reuses its epochs, so the saved one counts only
+        // where the source may have removed the copy's last batch first.
+        let saved = saved.flatten().filter(|_| {
+            range.log_start_offset >= end
+                || topic.delete_retention_ms().is_some()
+                || has_own_retention(link, topic)
+        });
         let was_truncated = was_truncated(link, at, topic);
-        match self.continuity(at, leader, known, saved, was_truncated, &range)? {
+        let mut is_truncated = was_truncated;
+        let mut answer = self.continuity(at, leader, known, saved, was_truncated, &range)?;
+        if let Some(copy) = known.or(saved)
+            && !was_truncated
+            && matches!(answer, Continuity::Continues | Continuity::Unknown)
+        {
+            match self.compare_removed(layout, at, leader, copy, &range)? {
+                Comparison::Same => answer = Continuity::Continues,
+                // No record is left that could mix with the copy's, so copying goes on.
+                Comparison::Different => {
+                    answer = Continuity::Unknown;
+                    is_truncated = true;
+                }
+                Comparison::NotCompared => {}
+            }
+        }
+        match answer {
             Continuity::Continues => {}
             Continuity::LeaderBehind => {
                 let cause =
@@ -94,13 +118,15 @@ impl Copier {
                 losses::store(&*self.run.node, &mut self.here, &gap)?;
             }
             Continuity::Gap(_) => {}
-            Continuity::Unknown => self.store_doubt(link, at, topic, known.or(saved), &range)?,
+            Continuity::Unknown => {
+                self.store_doubt(at, topic, known.or(saved), is_truncated, &range)?
+            }
         }
         if was_truncated {
             let key = format!("{TRUNCATED_PREFIX}{}.{}", topic.id, at.1);
             stored::change(&mut self.here, &link.name, [(key, None)])?;
         }
-        self.note_checked(at, leader, &range);
+        self.note_checked(at, leader, last_epoch, &range);
         self.check_retention(link, at, topic, &range)?;
         if link.state == State::Following {
             self.check_compaction(link, at, topic, &range)?;
@@ -108,27 +134,52 @@ impl Copier {
         Ok(range)
     }
 
+    /// Compares the copy's last record by its leader epoch, if the source has had an election and
+    /// starts just after that record. Only Ottla remembers the epoch of a removed record.
+    fn compare_removed(
+        &mut self,
+        layout: &Layout,
+        at: &At,
+        leader: Leader,
+        mut copy: Position,
+        range: &BatchRange,
+    ) -> Outcome<Comparison> {
+        copy.end = Offset(range.from);
+        let is_open = range.log_start_offset == range.from
+            && copy.start < copy.end
+            && copy.checked_in != Some(LeaderEpoch(leader.epoch))
+            && self.states[at].checked != Some(leader);
+        let Some(topic) = layout.topics.get(&at.0).filter(|_| is_open) else {
+            return Ok(Comparison::NotCompared);
+        };
+        let bounds = bounds_of(&mut self.source, self.broker, topic.id, at.1)?;
+        let log = bounds.map(|bounds| bounds.evidence(copy.end));
+        Ok(match log.map(|log| continuity::check(&copy, &log)) {
+            Some(Continuity::Continues) => Comparison::Same,
+            // Without its own epoch, the copy may have got records after the saved check.
+            Some(Continuity::Diverged { .. }) if copy.last_epoch.is_some() => Comparison::Different,
+            _ => Comparison::NotCompared,
+        })
+    }
+
     /// Stores the offsets at which nothing rules out a truncation as a gap. Copying goes on,
     /// because retention and compaction also remove the evidence from logs that were never
     /// truncated.
     fn store_doubt(
         &mut self,
-        link: &Link,
         at: &At,
         topic: &LocalTopic,
         known: Option<Position>,
+        is_truncated: bool,
         range: &BatchRange,
     ) -> Outcome {
         let start = range.log_start_offset;
         let checked_from = known.map_or(0, |known| known.start.0.min(start));
-        let from = if was_truncated(link, at, topic) {
+        let from = if is_truncated {
             // The copy's archive and table lack the new records even if those have expired.
             checked_from
-        } else if has_own_retention(link, topic) {
-            checked_from.max(self.retained_from(at, topic, start)?)
         } else {
-            // A copy that follows the source's retention needs no record below the source's start.
-            start.max(self.retained_from(at, topic, start)?)
+            checked_from.max(self.retained_from(at, topic, start)?)
         };
         let offsets = from..range.from;
         if !offsets.is_empty() {
@@ -159,7 +210,7 @@ impl Copier {
         }
     }
 
-    /// Stores each new leader epoch of the source, for the copies that have a [`saved_check`].
+    /// Stores each new leader epoch of the source, and that of the last copied record.
     pub(super) fn save_checks(&mut self, link: &Link, share: &Share) {
         if now() < self.save_at {
             return;
@@ -168,9 +219,10 @@ impl Copier {
             let saved = saved_check(link, at, topic)?;
             let checked = self.run.note(at, |one| one.checked)??;
             let epoch = checked.checked_in?;
-            (saved.checked_in != Some(epoch)).then(|| {
+            (saved.checked_in != Some(epoch) || saved.last_epoch != checked.last_epoch).then(|| {
+                let last = checked.last_epoch.map_or(-1, |epoch| epoch.0);
                 let key = format!("{CHECKED_PREFIX}{}.{}", topic.id, at.1);
-                (key, Some(format!("{},{}", epoch.0, checked.start.0)))
+                (key, Some(format!("{},{},{last}", epoch.0, checked.start.0)))
             })
         };
         let changes = Vec::from_iter(share.iter().filter_map(change));
@@ -188,14 +240,20 @@ impl Copier {
         }
     }
 
-    fn note_checked(&mut self, at: &At, leader: Leader, range: &BatchRange) {
+    fn note_checked(
+        &mut self,
+        at: &At,
+        leader: Leader,
+        last_epoch: Option<LeaderEpoch>,
+        range: &BatchRange,
+    ) {
         if let Some(state) = self.states.get_mut(at) {
             state.checked = Some(leader);
         }
         let checked = Position {
             start: Offset(range.log_start_offset),
             end: Offset(range.end),
-            last_epoch: None,
+            last_epoch,
             checked_in: (leader.epoch >= 0).then_some(LeaderEpoch(leader.epoch)),
         };
         self.run.note(at, |one| one.checked = Some(checked));
@@ -216,6 +274,8 @@ impl Copier {
         let epoch = LeaderEpoch(leader.epoch);
         let mut copy = Position {
             end: Offset(end),
+            // A saved epoch may be outdated, so it must not stop the topic.
+            last_epoch: None,
             ..known.or(saved).unwrap_or_default()
         };
         // The source has not refused the fetch offset as beyond its end.
@@ -485,16 +545,15 @@ impl Copier {
     }
 }
 
-/// Returns what [`Copier::save_checks`] has stored, or else the source's first epoch. Only a copy
-/// whose last batch may outlive that of the source needs it.
+/// Returns what [`Copier::save_checks`] has stored, or else the source's first epoch.
 fn saved_check(link: &Link, at: &At, topic: &LocalTopic) -> Option<Position> {
-    if topic.delete_retention_ms().is_none() && !has_own_retention(link, topic) {
-        return None;
-    }
     let value = link.checked.get(&format!("{}.{}", topic.id, at.1));
-    let (epoch, start) = value.map_or("0,0", String::as_str).split_once(',')?;
+    let (epoch, rest) = value.map_or("0,0,-1", String::as_str).split_once(',')?;
+    let (start, last) = rest.split_once(',')?;
+    let last = LeaderEpoch(last.parse().ok()?);
     Some(Position {
         start: Offset(start.parse().ok()?),
+        last_epoch: (last.0 >= 0).then_some(last),
         checked_in: Some(LeaderEpoch(epoch.parse().ok()?)),
         ..Position::default()
     })
