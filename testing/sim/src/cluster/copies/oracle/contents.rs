@@ -108,9 +108,11 @@ impl Oracle {
             let mut recorded = self.recorded_losses.iter().filter(is_of_copy);
             let is_recorded = recorded.any(is_in_loss);
             let is_linked = route == Route::Link;
-            // The link's copy answers for the link's losses, not the copies that are made from it.
-            let is_own_gap = copy == CopyKind::Link && is_recorded;
-            let is_other_gap = !is_own_gap && self.is_in_link_gap(record);
+            let must_report = match copy {
+                CopyKind::Link => is_recorded,
+                _ => self.inherits_link_gap(reading, log, record),
+            };
+            let is_other_gap = !must_report && self.is_in_link_gap(record);
             if is_linked && (is_other_gap || self.has_stopped(health, CopyKind::Link, topic)) {
                 continue;
             }
@@ -267,6 +269,22 @@ impl Oracle {
         record.value.is_none()
             && (is_state || topic.tombstones_ms.is_some_and(is_old))
             && !rows.any(|row| row.id < record.id && row.key == record.key)
+    }
+
+    /// Whether a table or an archive must itself report a record that its cluster's link has
+    /// missed. A state table and a pruned archive need not once the log starts after the record.
+    fn inherits_link_gap(&self, reading: &Reading, log: &Reading, record: &Record) -> bool {
+        let side = reading.side;
+        let follows_log = match reading.content {
+            Content::Archive => self.events.kept_from_ms(side, reading.ended_ms).is_some(),
+            content => content == Content::Table(TableKind::State),
+        };
+        let mut rows = log.rows.iter();
+        let is_in_log =
+            rows.any(|row| row.partition == record.place.1 && Some(row.offset) < record.offset);
+        let mut losses = self.recorded_losses.iter();
+        (is_in_log || !follows_log)
+            && losses.any(|it| it.side == side && it.copy == CopyKind::Link && is_in(record, it))
     }
 
     /// After a failback, the east also lacks what the west has missed.

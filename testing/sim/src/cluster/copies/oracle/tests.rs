@@ -170,6 +170,28 @@ fn a_missing_record_needs_a_cause_and_the_reports_of_both_the_copy_and_health() 
 }
 
 #[test]
+fn a_table_of_a_mirror_must_itself_report_the_gap_of_its_link() {
+    let (mut oracle, rows) = three_records();
+    let in_west = |content| Reading {
+        side: Side::West,
+        ..reading(content, &rows[1..])
+    };
+    let table = in_west(Content::Table(TableKind::Log));
+    let log = in_west(Content::Log);
+    let loss = |copy| Loss {
+        side: Side::West,
+        copy,
+        ..loss_of_first_record()
+    };
+    let mut health = Health::new(Side::West, Vec::new());
+    health.standing = vec![loss(CopyKind::Link), loss(CopyKind::Table)];
+    oracle.note_loss(loss(CopyKind::Link));
+    assert_finds(oracle.check_complete(&table, &log, &health), "saying so");
+    oracle.note_loss(loss(CopyKind::Table));
+    assert_eq!(oracle.check_complete(&table, &log, &health), Ok(1));
+}
+
+#[test]
 fn a_loss_of_only_the_marker_does_not_report_the_records_of_a_transaction() {
     let (mut oracle, rows) = three_records();
     oracle.events.low_disks.insert(Side::East);
