@@ -1040,8 +1040,8 @@ fn the_tables_and_the_archive_of_a_copy_report_what_its_link_has_missed() -> Res
     for topic in topics {
         soon_says(b, &format!("consume {topic} -e"), "1\n3")?;
         let offsets = "from offset 1 to 1";
-        refused(b, &format!("table verify {topic}"), offsets)?;
         soon_says(b, &format!("table describe {topic}"), offsets)?;
+        soon_says(b, &format!("table verify {topic}"), "has missed records")?;
     }
     soon_says(b, "backup verify", "missed records in 2 places")?;
     ottla(b, "link promote l")?;
