@@ -126,7 +126,9 @@ impl<'a> PartitionCopier<'a> {
     pub(super) fn take(&mut self, range: BatchRange) -> Outcome {
         let purged_below = range.compaction().map_or(0, |(_, purged)| purged);
         let Gap {
-            offsets, boundary, ..
+            mut offsets,
+            boundary,
+            ..
         } = self.plan.gaps[0].clone();
         let append_metadata = range
             .append_metadata
@@ -138,6 +140,15 @@ impl<'a> PartitionCopier<'a> {
             .unwrap_or_default();
         if !self.fits(&range, compaction)? {
             return Ok(());
+        }
+        // If the log was truncated after the end was chosen, a batch may lie across that end. An
+        // object must end with its last batch, because later backups continue it.
+        if !offsets.is_empty() {
+            let wanted = range.headers().filter(|it| it.base_offset.0 < offsets.end);
+            let ends = wanted.map(|it| it.last_offset().next().0);
+            let end = ends.fold(offsets.end, i64::max);
+            offsets.end = end;
+            self.plan.gaps[0].offsets.end = end;
         }
         let mut piece = Piece {
             offsets: range.from..range.end,
@@ -274,5 +285,43 @@ impl<'a> PartitionCopier<'a> {
         let generation = self.plan.tail.generation;
         self.sealed
             .extend(draft.seal_unlike(self.task.of(), generation, &self.plan.notes));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::batch::BatchBuilder;
+
+    use super::*;
+
+    #[test]
+    fn a_copy_whose_end_lies_inside_a_batch_ends_with_that_batch() {
+        let task = Task {
+            topic: "orders".into(),
+            topic_id: Default::default(),
+            partition: 0,
+            replica: None,
+            end: 4,
+        };
+        let plan = Plan {
+            gaps: [Gap::new(0..task.end, Boundary::default())].into(),
+            ..Plan::default()
+        };
+        let mut bytes = Vec::new();
+        for base in [0, 3, 6] {
+            let batch = BatchBuilder::new().base_offset(Offset(base));
+            bytes.extend_from_slice(batch.last_offset_delta(2).build().unwrap().bytes());
+        }
+        let range = BatchRange {
+            end: 9,
+            batches: bytes.into(),
+            ..BatchRange::default()
+        };
+        let mut copier = PartitionCopier::new(&task, plan, &BufferPool::default(), usize::MAX);
+        copier.take(range).unwrap();
+        assert_eq!(copier.wants(), None);
+        assert_eq!(copier.sealed.len(), 1);
+        assert_eq!(copier.sealed[0].0.offsets, 0..6);
+        assert_eq!(copier.plan.tail.end, 6);
     }
 }
