@@ -45,6 +45,8 @@ pub(super) struct Site {
     /// The time at which the present fault of the stores ends.
     pub(super) stores_fail_until: Option<Duration>,
     seed: u64,
+    /// The number of each running broker's process at the last step.
+    processes: BTreeMap<BrokerId, u64>,
     /// The last line of the history about each partition.
     described: BTreeMap<(TopicId, i32), String>,
     unsafe_elections: BTreeMap<(TopicId, i32), LeaderEpoch>,
@@ -148,6 +150,7 @@ impl Site {
             image: None,
             stores_fail_until: None,
             seed,
+            processes: BTreeMap::new(),
             described: BTreeMap::new(),
             unsafe_elections: BTreeMap::new(),
             safe_to: BTreeMap::new(),
@@ -189,6 +192,15 @@ impl Site {
         for machine in &self.world.machines {
             if let Some(copies) = machine.up().and_then(|up| up.copies.as_ref()) {
                 copies.process.set_frozen(machine.is_paused());
+            }
+            let before = self.processes.remove(&machine.id);
+            let process = machine.up().map(|_| machine.number);
+            if let Some(number) = process {
+                self.processes.insert(machine.id, number);
+            }
+            if before.is_some() && before != process {
+                let now_ms = shared.now_ms();
+                shared.oracle.lock().events.crashes_ms.push(now_ms);
             }
         }
         let applied = self.image.as_ref().map(|image| image.applied);

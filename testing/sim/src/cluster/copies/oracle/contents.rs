@@ -13,6 +13,8 @@ use super::{
 
 /// A backup may or may not have a record that was written this close to its time.
 const MARGIN_MS: i64 = 100;
+/// A crash may lose the append times of the records that were sent up to this long before it.
+const UNTIMED_MS: i64 = 2_000;
 /// A backup reads its log start offsets up to this long after its time.
 const BACKUP_DELAY_MS: i64 = 2_000;
 
@@ -55,6 +57,7 @@ impl Oracle {
                 "a row that is not part of the state"
             } else if reading.content == Content::Backup
                 && record.sent_ms > reading.began_ms + MARGIN_MS
+                && !self.may_be_untimed_in(reading, record)
             {
                 "a record from after its time"
             } else {
@@ -64,6 +67,14 @@ impl Oracle {
             return Err(Finding::Wrong(what));
         }
         Ok(())
+    }
+
+    /// Returns whether a record was sent during a backup, and may have lost its append time. A
+    /// restore cannot tell it from the records of the backup's time.
+    fn may_be_untimed_in(&self, backup: &Reading, record: &Record) -> bool {
+        let soon_after = record.sent_ms..=record.sent_ms + UNTIMED_MS;
+        let mut crashes_ms = self.events.crashes_ms.iter();
+        record.sent_ms <= backup.ended_ms && crashes_ms.any(|ms| soon_after.contains(ms))
     }
 
     /// Keeps a reading of a log or a backup. What it may lack is only known when the links have

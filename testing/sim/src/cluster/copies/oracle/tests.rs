@@ -149,6 +149,23 @@ fn a_backup_has_exactly_the_records_of_its_time_even_if_they_are_voided_later() 
 }
 
 #[test]
+fn a_backup_has_a_later_record_only_if_it_was_sent_during_the_backup_and_just_before_a_crash() {
+    let check = |ended_ms, crash_ms| {
+        let (mut oracle, rows) = three_records();
+        oracle.events.crashes_ms.push(crash_ms);
+        oracle.check_rows(&Reading {
+            began_ms: 1_500,
+            ended_ms,
+            ..reading(Content::Backup, &rows)
+        })
+    };
+    assert_eq!(check(2_100, 2_500), Ok(()));
+    for (ended_ms, crash_ms) in [(1_900, 2_500), (2_100, 1_900), (2_100, 4_100)] {
+        assert_finds(check(ended_ms, crash_ms), "after its time");
+    }
+}
+
+#[test]
 fn a_missing_record_needs_a_cause_and_the_reports_of_both_the_copy_and_health() {
     let (mut oracle, rows) = three_records();
     let table = reading(Content::Table(TableKind::Log), &rows[1..]);
