@@ -273,7 +273,10 @@ fn topics_of_apache_kafka_arrive_byte_for_byte_and_their_clients_go_on() -> Resu
     read_one(a, "billing", "codecs")?;
     workers::begin(a)?;
     ottla(a, "produce trimmed last")?;
-    assert_eq!(json(b, "link promote l")?, serde_json::json!([]));
+    let lacking = json(b, "link promote l")?;
+    assert_eq!(lacking.as_array().map(Vec::len), Some(1), "{lacking}");
+    assert_eq!(lacking[0]["topic"], "deals");
+    assert_eq!(lacking[0]["not_copied"], 0);
     assert_eq!(values(b, "trimmed")?, "c d last");
     assert_eq!(read_one(b, "billing", "codecs")?.1, 1);
     let start = json(a, "group lag workers")?[0]["committed"].as_i64();
@@ -1195,6 +1198,23 @@ fn a_link_needs_alter_and_keeps_its_password_through_a_crash_without_telling_it(
     ottla(b, "acl create reader describe --topic orders")?;
     ottla(b_users, &format!("link promote l {login}"))?;
     ottla(b, "produce orders c").map(drop)
+}
+
+#[test]
+fn a_promotion_names_the_first_record_of_the_transactions_that_it_aborts() -> Result<()> {
+    let (source, copy) = (Broker::start_ours(quick)?, Broker::start_ours(quick)?);
+    let (a, b) = (source.bootstrap(), copy.bootstrap());
+    ottla(a, "topic create t -p 1")?;
+    let producer = transactions(a, "t")?;
+    ottla(b, &format!("link create l --from {a} --topics t"))?;
+    soon_says(b, "consume t -e", "open")?;
+    ottla(b, "link pause l")?;
+    producer.commit_transaction(TIMEOUT)?;
+    let lacking = json(b, "link promote l --now")?;
+    assert_eq!(values(b, "t")?, "committed");
+    assert_eq!(lacking[0]["from_offset"], 4, "{lacking}");
+    assert_eq!(json(b, "link promote l --now")?, lacking);
+    soon_says(b, "link status l", "open transactions from offset 4 on")
 }
 
 #[test]

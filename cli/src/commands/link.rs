@@ -253,7 +253,7 @@ fn lacks(partitions: &[Progress]) -> Table {
         let last_error = one.last_error.as_ref().filter(|_| one.health != Health::Well);
         "topic" => one.at.0,
         "partition" => one.at.1,
-        "from_offset" => one.end,
+        "from_offset" => one.lacks_from(),
         "not_copied" => one.lag_records(),
         "known_at" => one.heard_ms.map(show_time),
         "trouble" => last_error.map(|(_, cause)| cause),

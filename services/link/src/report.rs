@@ -51,6 +51,9 @@ pub struct Progress {
     pub at: At,
     /// The end offset of the copy.
     pub end: Option<i64>,
+    /// The first offset of the transactions that the promotion has aborted in the copy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub aborted_from: Option<i64>,
     /// The source's high watermark. The next two fields say when and in which sync round it was
     /// received.
     pub source_end: Option<i64>,
@@ -115,6 +118,11 @@ impl Progress {
 
     pub fn lag_records(&self) -> Option<i64> {
         Some(self.source_end?.saturating_sub(self.end?).max(0))
+    }
+
+    /// Returns the first offset from which a promoted copy may lack committed records.
+    pub fn lacks_from(&self) -> Option<i64> {
+        self.aborted_from.or(self.end)
     }
 
     pub fn is_whole(&self) -> bool {

@@ -4,13 +4,14 @@
 //! The record of what is missing is stored before the first topic is released, so a repeated
 //! command reports the same result.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_client::cluster::Cluster;
-use ottla_client::cluster::offsets::Leaders;
+use ottla_client::cluster::offsets::{At, LATEST, Leaders};
 use ottla_client::configuration::{self, Resource};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::mirror::MIRROR_OF;
+use ottla_client::retry::Backoff;
 use ottla_platform::{elapsed, now, sleep};
 
 use super::status::{POLL_INTERVAL, fresh_round, halt, status};
@@ -24,7 +25,7 @@ const LIST_BYTES: usize = 28_000;
 
 /// The data that the copies lack or may lack.
 pub struct Lacking {
-    /// The partitions that are behind.
+    /// The partitions that are behind, or that had open transactions.
     pub partitions: Vec<Progress>,
     /// Sentences about everything else, such as missed records and topics that were left out.
     pub notes: Vec<String>,
@@ -52,8 +53,25 @@ pub fn promote(here: &mut Cluster, name: &str, at_once: bool) -> Outcome<Lacking
             _ => false,
         };
         let mut last = halt(here, name, State::Promoting)?;
+        let stable = last_stable_offsets(here, &last.partitions);
+        for one in &mut last.partitions {
+            match stable.get(&one.at).copied() {
+                Some(from) if Some(from) < one.end => {
+                    one.aborted_from = Some(from);
+                    last.notes.push(format!(
+                        "{}-{} had open transactions from offset {from} on, which are aborted \
+                         here even if the source commits them",
+                        one.at.0, one.at.1
+                    ));
+                }
+                Some(_) => {}
+                // Any transaction may be open, so the first missing offset is unknown.
+                None => one.end = None,
+            }
+        }
         if has_caught_up {
-            last.partitions.retain(|one| !one.is_whole());
+            last.partitions
+                .retain(|one| !one.is_whole() || one.aborted_from.is_some());
         } else {
             last.notes
                 .extend(last.round.and_then(|round| round.last_error));
@@ -82,6 +100,27 @@ fn releasable(here: &mut Cluster, name: &str) -> Outcome<Leaders> {
     }
     here.existing_topics(&topics)?;
     here.leaders(&topics.into_iter().collect())
+}
+
+/// Returns the copies' last stable offsets. A partition whose leader does not answer in time is
+/// omitted, so that it does not prevent the promotion of the other topics.
+fn last_stable_offsets(here: &mut Cluster, partitions: &[Progress]) -> BTreeMap<At, i64> {
+    let mut left = BTreeSet::from_iter(partitions.iter().map(|one| one.at.clone()));
+    let topics = BTreeSet::from_iter(left.iter().map(|at| at.0.clone()));
+    let mut found = BTreeMap::new();
+    let mut backoff = Backoff::within(here.timeout());
+    here.end_at_open_transactions(true);
+    loop {
+        let leaders = here.leaders(&topics).unwrap_or_default();
+        let offsets = here.list_offsets_at(&leaders, &left, LATEST);
+        found.extend(offsets.unwrap_or_default());
+        left.retain(|at| !found.contains_key(at));
+        if left.is_empty() || !backoff.wait() {
+            break;
+        }
+    }
+    here.end_at_open_transactions(false);
+    found
 }
 
 fn release(here: &mut Cluster, name: &str) -> Outcome {
