@@ -92,10 +92,11 @@ impl Operator {
         for topic in &self.shared.scenario.topics {
             for progress in lacking.partitions.iter().filter(|it| it.at.0 == topic.name) {
                 let place = (topic.name, progress.at.1);
-                let from = progress.end.unwrap_or(0);
+                let from = progress.lacks_from().unwrap_or(0);
+                let end = progress.end.unwrap_or(0);
                 self.note(format!("the west may lack {place:?} from {from} on"));
                 let mut oracle = self.shared.oracle.lock();
-                oracle.events.left_behind.insert(place, from);
+                oracle.events.left_behind.insert(place, from..end);
             }
         }
         self.note(format!("the link is promoted: {:?}", lacking.notes));

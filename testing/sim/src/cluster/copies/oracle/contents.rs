@@ -202,13 +202,18 @@ impl Oracle {
         (route == Route::Producer || !self.is_left_behind(record)).then_some(route)
     }
 
-    /// Whether the promotion has reported that the west lacks the record.
+    /// Whether the promotion has reported the record's own offset, and the west may lack the record
+    /// or its marker.
     fn is_left_behind(&self, record: &Record) -> bool {
-        let from = self.events.left_behind.get(&record.place);
+        let Some(reported) = self.events.left_behind.get(&record.place) else {
+            return false;
+        };
         // The link may not have noticed yet that the east has had another history.
-        let from = from.map(|from| self.ledger.doubtful_from(record.place).min(*from));
+        let doubtful_from = self.ledger.doubtful_from(record.place);
+        let needed = self.ledger.needed_offsets(record);
         record.origin.side == Side::East
-            && from.is_some_and(|from| from < self.ledger.needed_offsets(record).end)
+            && reported.start.min(doubtful_from) <= needed.start
+            && reported.end.min(doubtful_from) < needed.end
     }
 
     fn is_due(&self, reading: &Reading, record: &Record, route: Route, is_final: bool) -> bool {

@@ -32,8 +32,9 @@ pub(crate) struct Events {
     pub(crate) keep_ms: Option<i64>,
     /// The latest time before which the operator has pruned each cluster's archive.
     pub(crate) pruned_before_ms: BTreeMap<Side, i64>,
-    /// The first offset of each partition that the promotion has reported as not copied.
-    pub(crate) left_behind: BTreeMap<Place, i64>,
+    /// For each partition that the promotion has reported: the offsets from the first one that the
+    /// copy may lack to the copy's end.
+    pub(crate) left_behind: BTreeMap<Place, Range<i64>>,
     /// The duration of the failback. It ends at `i64::MAX` while the failback is running.
     pub(crate) failback_ms: Option<Range<i64>>,
     /// The topics that the failback has deleted in the east, to copy them again.

@@ -235,6 +235,29 @@ fn a_loss_of_only_the_marker_does_not_report_the_records_of_a_transaction() {
 }
 
 #[test]
+fn a_promotion_must_name_the_first_record_of_a_transaction_that_it_aborts() {
+    let (mut oracle, rows) = three_records();
+    oracle.topics[0].retention_ms = None;
+    let origin = Origin {
+        transaction: Some(0),
+        ..PLAIN
+    };
+    let row = send(&mut oracle, origin, 3);
+    oracle.ledger.acknowledge(&[row.id], 3, row.id);
+    oracle.ledger.decide(&[row.id], Outcome::Committed);
+    let health = Health::new(Side::West, Vec::new());
+    let mut check = |reported, rows: &[Row]| {
+        oracle.events.left_behind.insert(PLACE, reported);
+        let mut log = reading(Content::Log, rows);
+        log.side = Side::West;
+        oracle.check_complete(&log, &log, &health)
+    };
+    assert_finds(check(4..4, &rows), "saying so");
+    assert_eq!(check(3..4, &rows), Ok(0));
+    assert_finds(check(2..4, &rows[..2]), "saying so");
+}
+
+#[test]
 fn a_copy_may_stop_after_an_unclean_event_if_health_names_it_and_the_log_keeps_its_records() {
     let (mut oracle, rows) = three_records();
     let archive = reading(Content::Archive, &rows[..1]);
