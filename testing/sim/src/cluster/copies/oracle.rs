@@ -110,7 +110,7 @@ pub(crate) enum Content {
     /// All records of the topic that the kept backups can restore.
     Archive,
     Table(TableKind),
-    /// The records that a failback has set aside, together with those of the promoted topic.
+    /// The records that a failback has set aside.
     SetAside,
 }
 

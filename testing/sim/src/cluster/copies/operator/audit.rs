@@ -132,7 +132,6 @@ impl Operator {
             self.check_rows(&part)?;
             all.rows.append(&mut part.rows);
         }
-        all.rows.extend_from_slice(&promoted.rows);
         let health = self.survey(&mut east, Side::East)?;
         self.check_complete(&all, &promoted, &health).map(drop)
     }

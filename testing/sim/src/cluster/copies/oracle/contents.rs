@@ -98,6 +98,7 @@ impl Oracle {
 
     /// Checks a copy after the producers have ended, and returns how many records it has itself
     /// missed. `log` is the same cluster's log, which must have been read before the copy.
+    /// For the records that were set aside, it is the promoted topic, which may have them instead.
     pub(crate) fn check_complete(
         &self,
         reading: &Reading,
@@ -113,6 +114,10 @@ impl Oracle {
         };
         let mut missed = 0;
         for (record, route) in self.lacking(reading, true) {
+            let is_held = log.rows.iter().any(|row| row.id == record.id);
+            if is_held && reading.content == Content::SetAside {
+                continue;
+            }
             let lacks = |how: &str| format!("{reading} lacks a record{how}: {record:?}");
             let is_of_copy = |loss: &&Loss| loss.side == side && loss.copy == copy;
             let is_in_loss = |loss: &Loss| is_in(record, loss);
@@ -134,7 +139,6 @@ impl Oracle {
             if !is_explained {
                 return Err(Finding::NotYet(lacks(" without saying so")));
             }
-            let is_held = log.rows.iter().any(|row| row.id == record.id);
             if copy != CopyKind::Link && !is_held && !self.may_override_hold(side, copy, topic) {
                 return Err(Finding::Wrong(lacks(" that its hold did not keep")));
             }

@@ -258,6 +258,25 @@ fn a_promotion_must_name_the_first_record_of_a_transaction_that_it_aborts() {
 }
 
 #[test]
+fn an_old_tombstone_must_be_set_aside_only_with_an_older_record_of_its_key() {
+    let (mut oracle, rows) = three_records();
+    oracle.topics[0].retention_ms = None;
+    oracle.topics[0].is_compacted = true;
+    oracle.events.left_behind.insert(PLACE, 2..2);
+    let id = oracle.ledger.send(PLAIN, PLACE, 0, true, 3_000).id;
+    oracle.ledger.acknowledge(&[id], 3, id);
+    let promoted = reading(Content::Log, &rows[..2]);
+    let health = Health::new(Side::East, Vec::new());
+    let mut check = |tombstones_ms, rows: &[Row]| {
+        oracle.topics[0].tombstones_ms = Some(tombstones_ms);
+        oracle.check_complete(&reading(Content::SetAside, rows), &promoted, &health)
+    };
+    assert_eq!(check(1_000, &[]), Ok(0));
+    assert_finds(check(1_000, &rows[2..]), "saying so");
+    assert_finds(check(NOW_MS, &[]), "saying so");
+}
+
+#[test]
 fn a_copy_may_stop_after_an_unclean_event_if_health_names_it_and_the_log_keeps_its_records() {
     let (mut oracle, rows) = three_records();
     let archive = reading(Content::Archive, &rows[..1]);
