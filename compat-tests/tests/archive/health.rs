@@ -85,6 +85,32 @@ fn a_hole_is_a_loss_until_it_is_pruned_unless_it_is_older_than_the_archive() -> 
 }
 
 #[test]
+fn a_topic_that_returns_after_a_prune_of_its_last_backup_is_copied_again() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let broker = Broker::start_ours(|settings| archiving(settings, folder.path().display()))?;
+    let b = broker.bootstrap();
+    let run = |command: &str| ottla(&format!("{command} -b {b}"));
+    let objects = || ottla_compat_tests::tier::files(&folder.path().join("topics"), "records");
+    run("topic create t other -p 1")?;
+    client::change(b, "t", 0, "a=1 b=2")?;
+    until_true("an object", || Ok(!objects().is_empty()))?;
+    has_backup(b, "t")?;
+    is_archived(broker.settings())?;
+    run("cluster config --set ottla.archive.topics.exclude=t")?;
+    until_true("the objects are pruned", || {
+        run("backup prune --keep 0s")?;
+        Ok(objects().is_empty())
+    })?;
+
+    run("cluster config --set ottla.archive.topics.exclude=none")?;
+    has_backup(b, "t")?;
+    soon(b, "cluster health", 0, &[])?;
+    run("backup restore --rename t=r --no-groups --all-records")?;
+    ensure!(client::read_all(b, "r", 0)?.len() == 2);
+    Ok(())
+}
+
+#[test]
 fn a_loss_begins_with_the_transaction_whose_marker_it_may_have() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let [mount, away] = ["mount", "away"].map(|name| folder.path().join(name));

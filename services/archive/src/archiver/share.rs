@@ -1,7 +1,7 @@
 //! Copies this broker's share of the partitions. Decides when each partition is copied, up to which
 //! offset, and from which replica.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -20,6 +20,9 @@ pub(super) struct CopyRequest {
     pub(super) location: Arc<ArchiveLocation>,
     pub(super) wanted: BTreeMap<PartitionId, i64>,
     pub(super) renewed: BTreeMap<PartitionId, u32>,
+    /// The time of the newest backup, and the topics that it has left out.
+    pub(super) backup_ms: i64,
+    pub(super) left_out: BTreeSet<String>,
 }
 
 /// Takes a step whenever the watcher has left a request.
@@ -36,6 +39,8 @@ struct Share {
     stored: BTreeMap<PartitionId, (i64, Instant)>,
     /// Whether a local replica had uncopied records at the last request.
     is_behind: bool,
+    /// The time of the newest backup at the last request.
+    backup_ms: i64,
 }
 
 impl CopyJob {
@@ -56,12 +61,8 @@ impl Job for CopyJob {
             return Ok(Next::Idle(Duration::MAX));
         };
         let fits = |one: &Share| Arc::ptr_eq(&one.location, &request.location);
-        let mut share = self.share.take().filter(fits).unwrap_or_else(|| Share {
-            copier: Copier::new(request.location.catalog.clone(), None),
-            location: Arc::clone(&request.location),
-            stored: BTreeMap::new(),
-            is_behind: false,
-        });
+        let new = || Share::new(&request.location);
+        let mut share = self.share.take().filter(fits).unwrap_or_else(new);
         let outcome = match share.due(shared, &view, &request) {
             None if share.is_behind => Ok(Next::Idle(Duration::MAX)),
             None => Ok(Next::Succeeded(Duration::MAX)),
@@ -78,12 +79,24 @@ impl Job for CopyJob {
 }
 
 impl Share {
+    fn new(location: &Arc<ArchiveLocation>) -> Share {
+        Share {
+            copier: Copier::new(location.catalog.clone(), None),
+            location: Arc::clone(location),
+            stored: BTreeMap::new(),
+            is_behind: false,
+            backup_ms: 0,
+        }
+    }
+
     /// Returns a task for every partition that this broker copies, so that the copier keeps its
     /// state for all of them. Returns `None` if no partition has anything to copy.
     fn due(&mut self, shared: &Shared, view: &View, request: &CopyRequest) -> Option<Vec<Task>> {
         let before = std::mem::take(&mut self.stored);
         let now = now();
         self.is_behind = false;
+        let is_new_backup = self.backup_ms != request.backup_ms;
+        self.backup_ms = request.backup_ms;
         let mut tasks = Vec::new();
         let mut is_due = false;
         let is_mine = |one: &&Placement| one.copier == Some(view.node_id);
@@ -91,7 +104,13 @@ impl Share {
             // Without an in-sync replica, this broker copies from the leader when a backup asks.
             let log = shared.host.log(one).filter(|_| one.is_in_sync);
             let archived_end = log.as_ref().and_then(|log| log.archived_end);
-            let (stored, since) = before.get(&one.id()).copied().unwrap_or((0, now));
+            let (mut stored, since) = before.get(&one.id()).copied().unwrap_or((0, now));
+            // The manifest writer may have waited for objects that the store no longer has, for
+            // example because a prune began before the topic was undeleted.
+            if is_new_backup && request.left_out.contains(&*one.topic) {
+                self.copier.forget(one.id());
+                stored = 0;
+            }
             // A log that was truncated may end below the archive. An end of 0 copies nothing.
             let within_log = |end: i64| match &log {
                 Some(log) if log.high_watermark < end => 0,
@@ -133,6 +152,10 @@ impl Share {
                 replica: log.filter(is_whole).map(|_| view.node_id),
                 end: end.unwrap_or(idle_end),
             });
+        }
+        // A prune may remove the objects of a deleted or excluded topic before the topic returns.
+        for id in before.keys().filter(|id| !self.stored.contains_key(*id)) {
+            self.copier.forget(*id);
         }
         is_due.then_some(tasks)
     }

@@ -13,7 +13,7 @@ use super::manifest_writer::{ManifestWriter, Poll};
 use super::share::CopyRequest;
 use super::status::Status;
 use super::{POLL_INTERVAL_MIN, Shared, View, failure};
-use crate::format::Manifest;
+use crate::format::{Manifest, left_out};
 
 pub(super) struct Watcher {
     shared: Arc<Shared>,
@@ -63,10 +63,13 @@ impl Watcher {
             known.report(view);
             drop(first_check);
         }
+        let lacks = known.backup.lacks.iter();
         *self.shared.request.lock() = Some(CopyRequest {
             location: Arc::clone(&location),
             wanted: known.marker.wanted.iter().copied().collect(),
             renewed: known.marker.renewed.iter().copied().collect(),
+            backup_ms: known.backup.time_ms,
+            left_out: lacks.map(|lack| left_out(lack).to_owned()).collect(),
         });
         if let Some(copier) = self.copier.upgrade() {
             copier.wake();

@@ -69,6 +69,11 @@ impl Copier {
         }
     }
 
+    /// Makes the next copy of a partition list its objects again.
+    pub(crate) fn forget(&mut self, of: (TopicId, i32)) {
+        self.tails.remove(&of);
+    }
+
     /// Compares the last archived batch of each partition with its log, and copies nothing.
     pub(super) fn compare(
         catalog: &Catalog,
