@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_client::cluster::Cluster;
-use ottla_client::error::{Error, ErrorKind, Outcome};
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_protocol::types::TopicId;
 use ottla_service::{Board, CopyKind, Failure, JobHandle, Lane};
 use ottla_store::Store;
@@ -58,6 +58,8 @@ pub struct View {
     /// The broker that writes manifests.
     pub manifest_writer: i32,
     pub archive_id: Option<String>,
+    /// Whether any topic has a tier in the archive. The brokers then refuse to start a new one.
+    pub has_tier: bool,
     pub interval: Duration,
     /// How long backups are kept. `None` keeps them forever.
     pub keep: Option<Duration>,
@@ -154,8 +156,34 @@ impl Drop for Archiver {
     }
 }
 
-fn failure(error: Error) -> Failure {
+fn failure(error: Error, view: &View) -> Failure {
+    if view.has_tier && error.reason == Reason::ArchiveMarkerMissing {
+        return Failure::from(error.hint(
+            "make the archive available again, because it has tiered records; if it is lost for \
+             good, turn tiering off on every topic and purge the deleted ones, so that a new \
+             archive can be started",
+        ));
+    }
     let is_denied = error.kind == ErrorKind::AccessDenied && error.code.is_some();
     let hint = "the brokers archive as their own principal: add that principal to super.users";
     Failure::from(if is_denied { error.hint(hint) } else { error })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_archive_is_proposed_for_a_lost_one_only_if_no_topic_has_a_tier() {
+        let proposes_reset = |has_tier| {
+            let view = View {
+                has_tier,
+                ..View::default()
+            };
+            let error = Error::new(Reason::ArchiveMarkerMissing, ErrorKind::Conflict, "gone");
+            let hint = failure(error.hint("--reset"), &view).hint.unwrap();
+            hint.contains("--reset")
+        };
+        assert_eq!([false, true].map(proposes_reset), [true, false]);
+    }
 }

@@ -64,12 +64,16 @@ impl Host for BrokerHost {
                 }
             }));
         }
+        let all = image.topics.all().flat_map(|topic| &topic.partitions);
+        let mut tiers = all.filter_map(|partition| partition.tier.as_ref());
+        let has_tier = tiers.any(|tier| tier.index.root.is_some());
         Some(View {
             time_ms: broker.clock.wall_ms(),
             node_id: me.0,
             cluster_id: Arc::clone(&image.cluster_id),
             manifest_writer: pick_owner([], &able)?.0,
             archive_id: archive.id.clone(),
+            has_tier,
             interval: archive.interval,
             keep: archive.keep,
             max_bytes_per_second: archive.max_bytes_per_second,

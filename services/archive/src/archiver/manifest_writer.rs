@@ -67,7 +67,7 @@ impl ManifestWriter {
     pub(super) fn step(&mut self, poll: &Poll<'_>, context: &Context) {
         let outcome = self.advance(poll);
         if !context.is_stopped() {
-            report(&self.writing, outcome);
+            report(&self.writing, poll.view, outcome);
         }
     }
 
@@ -114,17 +114,17 @@ impl ManifestWriter {
                 tracing::warn!("backups are incomplete: they have {lack}");
             }
         }
-        report(&self.completing, completeness(view, &manifest.lacks));
+        report(&self.completing, view, completeness(view, &manifest.lacks));
         self.pending = None;
         Ok(())
     }
 }
 
-fn report(reporter: &Reporter, outcome: Outcome) {
+fn report(reporter: &Reporter, view: &View, outcome: Outcome) {
     match outcome {
         Ok(()) => reporter.succeeded(),
         Err(error) => {
-            reporter.failed(failure(error), now());
+            reporter.failed(failure(error, view), now());
         }
     }
 }

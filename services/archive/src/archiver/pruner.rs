@@ -35,7 +35,7 @@ impl Job for Pruner {
             // A broker that may not delete can still write backups, so it keeps its work.
             self.prune(&view, keep).map_err(|error| Failure {
                 kind: FailureKind::Transient,
-                ..failure(error)
+                ..failure(error, &view)
             })?;
             self.last = Some(began);
         }

@@ -69,12 +69,13 @@ impl Job for CopyJob {
             Some(tasks) => {
                 share.copier.set_rate(view.max_bytes_per_second);
                 share.copier.set_memory(view.memory_bytes);
-                let error = share.copy(shared, &tasks, context).map_err(failure)?;
+                let copied = share.copy(shared, &tasks, context);
+                let error = copied.map_err(|error| failure(error, &view))?;
                 error.map_or(Ok(Next::Succeeded(Duration::MAX)), Err)
             }
         };
         self.share = Some(share);
-        outcome.map_err(failure)
+        outcome.map_err(|error| failure(error, &view))
     }
 }
 

@@ -23,6 +23,7 @@ pub(super) struct Status {
     backups: BTreeMap<TopicId, (i64, Instant)>,
     interval: Duration,
     first_copy_ms: i64,
+    has_tier: bool,
     /// It is named for the topic that is due first.
     _overdue: Option<Reporter>,
     truncated: BTreeMap<TopicId, Reporter>,
@@ -36,6 +37,7 @@ impl Status {
             backups: BTreeMap::new(),
             interval: Duration::ZERO,
             first_copy_ms: 0,
+            has_tier: false,
             _overdue: None,
             truncated: BTreeMap::new(),
             losses: board.reporter(CopyKind::Backup, DUTY, ""),
@@ -53,6 +55,10 @@ impl Status {
         if std::mem::replace(&mut self.interval, view.interval) != view.interval {
             self.backups.clear();
         }
+        // The next step for a truncated log depends on this.
+        if std::mem::replace(&mut self.has_tier, view.has_tier) != view.has_tier {
+            self.truncated.clear();
+        }
         // A first copy excuses only the topics that have no backup. The others are getting old.
         if first_copy_ms > self.first_copy_ms {
             self.first_copy_ms = first_copy_ms;
@@ -65,7 +71,7 @@ impl Status {
         for topic in view.partitions.iter().filter(|one| one.partition == 0) {
             let id = topic.topic_id;
             if backup.diverged.contains(&id) {
-                let new = || report_truncated(&self.board, &topic.topic, backup);
+                let new = || report_truncated(&self.board, &topic.topic, backup, view);
                 let reporter = truncated.remove(&id).unwrap_or_else(new);
                 self.truncated.insert(id, reporter);
                 continue;
@@ -93,21 +99,25 @@ impl Status {
     }
 }
 
-fn report_truncated(board: &Board, topic: &str, backup: &Manifest) -> Reporter {
+fn report_truncated(board: &Board, topic: &str, backup: &Manifest, view: &View) -> Reporter {
     let reporter = board.reporter(CopyKind::Backup, DUTY, topic);
     let cause = backup.lack_of(topic).map(String::as_str);
+    let hint = if view.has_tier {
+        "add the topic to ottla.archive.topics.exclude, and back it up to another archive with \
+         `ottla backup create`; this archive has the lost records, and cannot be replaced while \
+         it has tiered records"
+    } else {
+        "keep this archive, which has the lost records, and start a new one: change \
+         ottla.archive.url, and run `ottla cluster config --reset ottla.archive.id`; or add the \
+         topic to ottla.archive.topics.exclude"
+    };
     let failure = Failure {
         kind: FailureKind::Permanent,
         id: Reason::LogTruncatedBelowArchive.id(),
         cause: cause
             .unwrap_or("the log has lost archived records")
             .to_owned(),
-        hint: Some(
-            "keep this archive, which has the lost records, and start a new one: change \
-             ottla.archive.url, and run `ottla cluster config --reset ottla.archive.id`; or add \
-             the topic to ottla.archive.topics.exclude"
-                .to_owned(),
-        ),
+        hint: Some(hint.to_owned()),
     };
     reporter.failed(failure, now());
     reporter
@@ -209,6 +219,28 @@ mod tests {
         let due = between() + ALLOWED;
         status.update(&view(&["a", "b"]), &backup(&[("b", 1)]), 5);
         assert_eq!(overdue(&board, due), ["b"]);
+    }
+
+    #[test]
+    fn a_new_archive_is_proposed_for_a_truncated_log_only_while_no_topic_has_a_tier() {
+        let board = Board::default();
+        let mut status = Status::new(&board);
+        let mut manifest = backup(&[("a", 1)]);
+        manifest.diverged.insert(id("a"));
+        let proposes_reset = |has_tier| {
+            let view = View {
+                has_tier,
+                ..view(&["a"])
+            };
+            status.update(&view, &manifest, 0);
+            let findings = board.findings(now());
+            let Condition::Failing(failure) = &findings[0].condition else {
+                panic!("{findings:?}");
+            };
+            failure.hint.as_ref().unwrap().contains("--reset")
+        };
+        let found = [false, true, false].map(proposes_reset);
+        assert_eq!(found, [true, false, true]);
     }
 
     #[test]

@@ -114,7 +114,7 @@ impl Job for Watcher {
         if polled.is_err() {
             *self.shared.request.lock() = None;
         }
-        polled.map_err(failure)
+        polled.map_err(|error| failure(error, &view))
     }
 
     fn retry_delay_max(&self) -> Duration {
