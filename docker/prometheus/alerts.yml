@@ -225,7 +225,7 @@ groups:
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "The object store fails for {{ $value }} tiered partitions on {{ $labels.instance }}"
+          summary: "Requests of tiered storage to the object store fail on {{ $labels.instance }}"
           runbook: "`ottla cluster health` shows the store's error. Repair the store or the broker's access to it. Until then local disks fill, and readers of old records wait."
       - alert: OttlaTierUploadBehind
         expr: >-

@@ -243,10 +243,9 @@ kinds! {
         | "The tiers of {count} partitions cannot be maintained"
         "remove the named cause; until then the records stay on the local disks";
     TIER_STORE_FAILING "tier_store_failing" Degraded
-        "The object store fails for 1 tiered partition"
-        | "The object store fails for {count} tiered partitions"
-        "repair the store or this broker's access to it; until then local disks fill, and readers \
-         of old records wait";
+        "Requests of tiered storage to the object store fail"
+        "repair the store or this broker's access to it; until then tiered topics fill the local \
+         disks, and readers of their old records wait";
     TIER_UPLOAD_STALLED "tier_upload_stalled" Degraded
         "1 tiered partition makes no progress in copying its records to the store"
         | "{count} tiered partitions make no progress in copying their records to the store"
