@@ -222,3 +222,77 @@ fn bytes_from(log: &LocalLog, offset: i64) -> u64 {
     let part = (log.high_watermark - offset).clamp(0, all);
     (log.size_bytes as f64 * part as f64 / all as f64) as u64
 }
+
+#[cfg(test)]
+mod tests {
+    use ottla_client::cluster::Cluster;
+    use ottla_service::Board;
+    use ottla_store::{Marker, Store};
+
+    use super::*;
+    use crate::archiver::Host;
+    use crate::catalog::Catalog;
+    use crate::format::Topic;
+
+    struct NoReplicas;
+
+    impl Host for NoReplicas {
+        fn connect(&self) -> Outcome<Cluster> {
+            panic!("nothing is copied")
+        }
+
+        fn view(&self) -> Option<View> {
+            None
+        }
+
+        fn log(&self, _: &Placement) -> Option<LocalLog> {
+            None
+        }
+
+        fn release(&self, _: &[Topic]) {}
+
+        fn count_copied(&self, _: u64) {}
+    }
+
+    #[test]
+    fn a_copied_partition_is_due_again_once_for_each_backup_that_leaves_it_out() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = Store::open(folder.path().to_str().unwrap(), &[]).unwrap();
+        Catalog::open_for(store.clone(), "cluster").unwrap();
+        Marker::archive("1").create(&store).unwrap();
+        let location = Arc::new(ArchiveLocation::open(&store, "cluster", "1").unwrap());
+        let shared = Shared {
+            host: Box::new(NoReplicas),
+            store,
+            board: Board::default(),
+            request: Default::default(),
+        };
+        let placement = Placement {
+            topic: "t".into(),
+            topic_id: Default::default(),
+            partition: 0,
+            copier: Some(0),
+            is_in_sync: false,
+            unsafe_epoch: None,
+        };
+        let id = placement.id();
+        let view = View {
+            partitions: vec![placement],
+            ..View::default()
+        };
+        let mut share = Share::new(&location);
+        let is_due = |(backup_ms, left_out): (i64, &str)| {
+            let request = CopyRequest {
+                location: Arc::clone(&location),
+                wanted: [(id, 10)].into(),
+                renewed: BTreeMap::new(),
+                backup_ms,
+                left_out: [left_out.to_owned()].into(),
+            };
+            share.stored.insert(id, (10, now()));
+            share.due(&shared, &view, &request).is_some()
+        };
+        let found = [(1, "other"), (2, "t"), (2, "t"), (3, "t")].map(is_due);
+        assert_eq!(found, [false, true, false, true]);
+    }
+}
