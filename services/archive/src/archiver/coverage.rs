@@ -35,10 +35,10 @@ pub(crate) fn facts_for_command(catalog: &Catalog, goal: &Goal) -> Outcome<Broke
     let last = catalog.last_intact(time_ms)?;
     let all = goal.tasks.iter().map(Task::of);
     let held = all.filter(|of| goal.is_held_from(*of, 0));
-    Ok(BrokerFacts {
-        is_by_command: true,
-        ..coverage.next(held, time_ms, goal, &last).facts()
-    })
+    let mut facts = coverage.next(held, time_ms, goal, &last).facts();
+    facts.is_by_command = true;
+    facts.starts.retain(|of, _| goal.is_held_from(*of, 0));
+    Ok(facts)
 }
 
 impl Coverage {
@@ -61,19 +61,26 @@ impl Coverage {
         last: &Manifest,
     ) -> Coverage {
         let backed_up = BTreeSet::from_iter(last.topics.iter().map(|topic| topic.id));
-        let known = BTreeMap::from_iter(self.starts.iter().copied());
         let marks = goal.manifest.partition_offsets();
-        let mut starts = Vec::new();
-        for id in archived.filter(|id| !backed_up.contains(&id.0)) {
-            let is_new = id.0.created_ms() > Some(self.known_ms);
+        // A topic keeps its starts until it is purged, because it may be undeleted.
+        let existing = goal.manifest.existing.as_ref();
+        let mut starts = BTreeMap::from_iter(self.starts.iter().copied());
+        starts.retain(|id, _| existing.is_none_or(|all| all.contains(&id.0)));
+        let known = BTreeSet::from_iter(starts.keys().map(|id| id.0));
+        let hidden = goal.hidden.iter().map(|topic_id| (*topic_id, 0));
+        for id in archived.chain(hidden) {
+            // Any further partition of a known topic is new too.
+            let is_new = known.contains(&id.0) || id.0.created_ms() > Some(self.known_ms);
             let whole_from = || Some(marks.get(&id)?.start.max(goal.compacted_to(id)));
-            let start = known.get(&id).copied().or_else(|| is_new.then_some(0));
-            starts.extend(start.or_else(whole_from).map(|start| (id, start)));
+            if let Some(start) = is_new.then_some(0).or_else(whole_from) {
+                starts.entry(id).or_insert(start);
+            }
         }
+        starts.retain(|id, _| !backed_up.contains(&id.0));
         Coverage {
             since_ms: self.since_ms,
             known_ms: self.known_ms.max(time_ms - METADATA_LAG_MS),
-            starts,
+            starts: Vec::from_iter(starts),
         }
     }
 
@@ -82,6 +89,42 @@ impl Coverage {
             held_since_ms: Some(self.since_ms),
             is_by_command: false,
             starts: self.starts.iter().copied().collect(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::types::TopicId;
+
+    use super::*;
+
+    #[test]
+    fn a_topic_that_is_deleted_before_its_first_backup_is_due_from_its_first_record() {
+        let id = uuid::Builder::from_unix_timestamp_millis(5000, &[0; 10]);
+        let id = TopicId(id.into_uuid());
+        let partitions = [(id, 0), (id, 1)];
+        let last = Manifest::default();
+        let mut live = Goal::default();
+        live.manifest.existing = Some([id].into());
+        let mut deleted = Goal::default();
+        deleted.manifest.existing = Some([id].into());
+        deleted.hidden.insert(id);
+        let mut purged = Goal::default();
+        purged.manifest.existing = Some(BTreeSet::new());
+
+        let first = Coverage {
+            since_ms: 0,
+            known_ms: 0,
+            starts: Vec::new(),
+        };
+        let seen = first.next(partitions.into_iter(), 10_000, &live, &last);
+        for before in [first, seen] {
+            let hidden = before.next(std::iter::empty(), 20_000, &deleted, &last);
+            let undeleted = hidden.next(partitions.into_iter(), 30_000, &live, &last);
+            assert_eq!(undeleted.starts, partitions.map(|of| (of, 0)));
+            let gone = hidden.next(std::iter::empty(), 30_000, &purged, &last);
+            assert!(gone.starts.is_empty());
         }
     }
 }

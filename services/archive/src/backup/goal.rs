@@ -34,6 +34,8 @@ pub struct Goal {
     pub(crate) stored: BTreeMap<(TopicId, i32), (u32, i64)>,
     /// The partitions that continue in a later generation than that of their last backup.
     pub(crate) renewed: BTreeMap<(TopicId, i32), u32>,
+    /// The deleted topics that can still be undeleted, if the backup is of the whole cluster.
+    pub(crate) hidden: BTreeSet<TopicId>,
     /// The bounds of each log when its end offset was read.
     pub(super) bounds: BTreeMap<(TopicId, i32), Bounds>,
     pub(super) link_gaps: BTreeMap<(TopicId, i32), Vec<LinkGap>>,
@@ -95,6 +97,7 @@ impl Goal {
         goal.manifest.time_ms = horizon.time_ms.unwrap_or_else(ottla_platform::wall_ms);
         let later = cluster.metadata(None, false)?.topics;
         goal.end_epochs = leader_epochs(&later);
+        goal.hidden = hidden_ids.clone().unwrap_or_default();
         // A topic that was created, deleted or undeleted meanwhile is in one of these lists.
         goal.manifest.existing = hidden_ids.map(|mut all| {
             all.extend(earlier_ids.into_iter().chain(ids_of(&later)));
