@@ -34,6 +34,8 @@ pub struct Goal {
     pub(crate) stored: BTreeMap<(TopicId, i32), (u32, i64)>,
     /// The partitions that continue in a later generation than that of their last backup.
     pub(crate) renewed: BTreeMap<(TopicId, i32), u32>,
+    /// For each such partition, the offset below which its last backup restores all records.
+    pub(super) restorable_to: BTreeMap<(TopicId, i32), i64>,
     /// The deleted topics that can still be undeleted, if the backup is of the whole cluster.
     pub(crate) hidden: BTreeSet<TopicId>,
     /// The bounds of each log when its end offset was read.

@@ -2,13 +2,16 @@
 //!
 //! An archive must have a partition's records from the end of its last backup on. Records that were
 //! gone before the first backup are no loss, unless the brokers were already archiving the topic.
-//! `continuity.rs` finds the losses below that end, which only a truncation causes.
+//! `continuity.rs` finds the losses below that end that a truncation causes.
+//!
+//! A backup's last records may be from after its time. Only later times restore them, and those use
+//! the next backup's generation. So a new generation must have these records too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use ottla_client::cluster::Cluster;
-use ottla_client::error::Outcome;
+use ottla_client::error::{Error, Outcome};
 use ottla_client::state::Remote;
 use ottla_protocol::types::{LeaderEpoch, TopicId};
 use ottla_state::topic::Horizon;
@@ -16,8 +19,9 @@ use ottla_storage::log::WindowBound;
 
 use super::undecided::OpenTransactions;
 use super::{Goal, Task, deletes_own_records, unfinished};
+use crate::as_of::Archived;
 use crate::catalog::{Catalog, Cause, Part, arrange, unless_damaged};
-use crate::format::{Missed, MissedCause, PartitionOffsets, Topic};
+use crate::format::{Manifest, Missed, MissedCause, PartitionOffsets, Topic};
 use crate::parallel::in_parallel;
 
 /// How long a link may take to store a gap that it has found.
@@ -53,6 +57,7 @@ impl Goal {
     ) -> Outcome<bool> {
         self.reread_mirrors(cluster)?;
         let last = catalog.last_intact(self.manifest.time_ms)?;
+        self.find_restorable_ends(catalog, &last)?;
         let recorded = last.missed;
         let last = BTreeMap::from_iter(last.topics.iter().map(|topic| (topic.id, topic)));
         let marks = self.manifest.partition_offsets();
@@ -93,6 +98,31 @@ impl Goal {
         self.manifest
             .add_missed(losses.filter(|it| !overtaken.contains(&it.topic_id)));
         Ok(!overtaken.is_empty())
+    }
+
+    /// Finds the cut of the last backup in each partition that has begun a generation since.
+    fn find_restorable_ends(&mut self, catalog: &Catalog, last: &Manifest) -> Outcome {
+        let marks = self.manifest.partition_offsets();
+        for topic in &last.topics {
+            let is_renewed = |partition: i32| {
+                let before = topic.offsets(partition);
+                let now = marks.get(&(topic.id, partition));
+                now.is_some_and(|now| now.generation != before.generation)
+            };
+            if !(0..topic.partitions.len() as i32).any(is_renewed) {
+                continue;
+            }
+            let cut = Archived::open(catalog.clone())
+                .and_then(|archived| archived.cut(topic.id, topic.until_ms).map_err(Error::from));
+            let bases = unless_damaged(cut)?.map(|cut| cut.bases);
+            for (partition, basis) in (0..).zip(bases.unwrap_or_default()) {
+                if is_renewed(partition) {
+                    let of = (topic.id, partition);
+                    self.restorable_to.insert(of, basis.whole_to());
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Returns the link's gaps, except for those that the log had left behind before it was
@@ -216,6 +246,9 @@ impl Goal {
         let Some(from) = from.filter(|_| !deletes_own_records(&task.topic)) else {
             return Ok(Vec::new());
         };
+        let is_held_there = !facts.is_by_command || self.is_held_from(of, from);
+        let restorable_to = self.restorable_to.get(&of).copied();
+        let from = restorable_to.map_or(from, |end| end.min(from));
         let epoch_before = before.and_then(|before| before.leader_epoch);
         let is_of_mirror = |epoch: i32| LeaderEpoch(epoch).is_of_mirror();
         let has_been_mirror = now.leader_epoch >= Some(LeaderEpoch::FIRST_OF_MIRROR.0);
@@ -231,9 +264,7 @@ impl Goal {
             false => i64::MAX,
         };
         let mut found = Vec::new();
-        if facts.held_since_ms.is_some_and(is_held)
-            && (!facts.is_by_command || self.is_held_from(of, from))
-        {
+        if facts.held_since_ms.is_some_and(is_held) && is_held_there {
             for range in compacted {
                 let offsets = range.offsets.start.max(from)..range.offsets.end.min(own_to);
                 found.push(self.missed(task, offsets, MissedCause::Compacted));
@@ -265,12 +296,21 @@ impl Goal {
                 && it.cause == MissedCause::Truncated
                 && it.time_ms == self.manifest.time_ms
         };
-        if self.manifest.missed.iter().any(is_truncation) {
+        let mut before = before.unwrap_or_default();
+        // A new generation may have the marker of a transaction without its first records.
+        let is_split = restorable_to.is_some() && before.last_stable < before.end.min(now.start);
+        if is_split || self.manifest.missed.iter().any(is_truncation) {
             ranges.push(from..from);
         }
         if !ranges.is_empty() {
             ranges.sort_by_key(|offsets| offsets.start);
-            let open = OpenTransactions::after(catalog, of, before.unwrap_or_default())?;
+            if from < before.end {
+                // A transaction that is open at `from` may have begun below the last stable offset.
+                before.end = from;
+                before.last_stable = before.last_stable.min(from);
+                before.start = before.last_stable;
+            }
+            let open = OpenTransactions::after(catalog, of, before)?;
             for offsets in open.before_each(now.generation, from, &ranges)? {
                 found.push(self.missed(task, offsets, MissedCause::Undecided));
             }
@@ -305,3 +345,6 @@ impl Goal {
         policy.is_some_and(|policy| policy.contains("compact"))
     }
 }
+
+#[cfg(test)]
+mod tests;

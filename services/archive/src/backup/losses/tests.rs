@@ -1,0 +1,105 @@
+//! Tests the losses of a partition that begins a generation.
+
+use ottla_protocol::batch::BatchBuilder;
+use ottla_protocol::types::Offset;
+use ottla_storage::archive::BufferPool;
+use ottla_storage::log::{AppendTimeMetadata, Span};
+use ottla_store::Store;
+
+use super::*;
+use crate::catalog::folder;
+use crate::format::{Draft, Kind, Name, Piece};
+
+const TIME_MS: i64 = 1_800_000_000_000;
+
+/// Returns four records, of which the last two were appended after `TIME_MS`.
+fn records() -> Piece {
+    let mut batches = Vec::new();
+    let mut spans = Vec::new();
+    for offset in 0..4 {
+        let time_ms = TIME_MS - 15 + 10 * offset;
+        let mut builder = BatchBuilder::new();
+        let built = builder.append(time_ms, Some(b"k"), Some(b"v"), &[]).build();
+        let mut batch = built.unwrap();
+        batch.stamp(Offset(offset), LeaderEpoch(0));
+        batches.extend_from_slice(batch.bytes());
+        spans.push(Span {
+            from: Offset(offset),
+            end: Offset(offset + 1),
+            time_ms,
+        });
+    }
+    Piece {
+        offsets: 0..4,
+        append_metadata: Some(AppendTimeMetadata {
+            spans,
+            ..AppendTimeMetadata::default()
+        }),
+        batches: batches.into(),
+        ..Piece::default()
+    }
+}
+
+/// Returns a backup of one partition that has no open transaction.
+fn backup(id: TopicId, time_ms: i64, generation: u32, offsets: Range<i64>) -> Manifest {
+    let marks = PartitionOffsets {
+        start: offsets.start,
+        end: offsets.end,
+        last_stable: offsets.end,
+        generation,
+        ..PartitionOffsets::default()
+    };
+    Manifest {
+        time_ms,
+        topics: vec![Topic {
+            id,
+            name: "t".to_owned(),
+            since_ms: time_ms,
+            until_ms: time_ms,
+            partitions: vec![marks],
+        }],
+        ..Manifest::default()
+    }
+}
+
+#[test]
+fn a_new_generation_misses_the_records_from_after_the_time_of_the_last_backup() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = Store::open(directory.path().to_str().unwrap(), &[]).unwrap();
+    let catalog = Catalog::open_for(store, "cluster").unwrap();
+    let id = uuid::Builder::from_unix_timestamp_millis(1000, &[0; 10]);
+    let task = Task {
+        topic: "t".to_owned(),
+        topic_id: TopicId(id.into_uuid()),
+        partition: 0,
+        replica: None,
+        end: 6,
+    };
+    let path = |name: &Name| format!("{}/{name}", folder(task.of()));
+    let mut draft = Draft::new(&BufferPool::default());
+    draft.push(&records());
+    let (name, chunks) = draft.seal_unlike(task.of(), 0, &[]).unwrap();
+    catalog.store.put(&path(&name), chunks).unwrap();
+    let last = backup(task.topic_id, TIME_MS, 0, 0..4);
+    catalog.publish(last.clone()).unwrap();
+
+    // In the same generation, a later time restores offsets 2 and 3.
+    for (generation, hole, expected) in [(0, 4..6, 4..6), (1, 0..6, 2..6)] {
+        let name = Name {
+            generation,
+            offsets: hole,
+            kind: Kind::Removed,
+        };
+        catalog.store.put(&path(&name), Vec::new()).unwrap();
+        let mut goal = Goal {
+            manifest: backup(task.topic_id, TIME_MS + 1000, generation, 6..6),
+            ..Goal::default()
+        };
+        goal.find_restorable_ends(&catalog, &last).unwrap();
+        let now = goal.manifest.topics[0].offsets(0);
+        let facts = BrokerFacts::default();
+        let losses = goal.losses(&catalog, &task, last.topics.first(), now, &facts, &[]);
+        let missed = goal.missed(&task, expected, MissedCause::Removed);
+        assert_eq!(losses.unwrap(), [missed]);
+    }
+}
