@@ -176,6 +176,17 @@ impl Oracle {
         may_stop && health.problems_of(copy).any(names_it)
     }
 
+    /// Whether each table in the problem fails only because its topic's link has stopped, which may
+    /// leave the mirror with parts of transactions.
+    fn waits_for_stopped_links(&self, health: &Health, problem: &Problem) -> bool {
+        let waits = |text: &String| {
+            let name = text.split(':').next().unwrap_or_default();
+            text.contains("no running link has shown that this copy has whole transactions")
+                && self.has_stopped(health, CopyKind::Link, name)
+        };
+        !problem.of.is_empty() && problem.of.iter().all(waits)
+    }
+
     /// Checks that every reported loss has a cause, and that health has no other problem than a
     /// loss that stands or a copy that has stopped for good.
     pub(crate) fn check_health(&self, health: &Health) -> Verdict {
@@ -206,6 +217,7 @@ impl Oracle {
                 Some(copy) if is_about_losses(problem) => {
                     health.standing.iter().any(|loss| loss.copy == copy)
                 }
+                Some(CopyKind::Table) if self.waits_for_stopped_links(health, problem) => true,
                 Some(copy) => names.any(|name| self.has_stopped(health, copy, name)),
             };
             if !is_explained {

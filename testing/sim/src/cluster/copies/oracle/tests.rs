@@ -187,6 +187,23 @@ fn a_missing_record_needs_a_cause_and_the_reports_of_both_the_copy_and_health() 
 }
 
 #[test]
+fn a_table_of_a_mirror_may_wait_for_whole_transactions_only_while_its_link_has_stopped() {
+    let (mut oracle, _) = three_records();
+    oracle.events.unclean.insert((Side::East, PLACE.0.into()));
+    let problem = |id: &str, cause: &str| Problem {
+        id: id.to_owned(),
+        of: vec![format!("{}: {cause}", PLACE.0)],
+    };
+    let link = || problem("link_failing", "the source was truncated");
+    let table = |cause: &str| problem("tables_failing", cause);
+    let check = |problems: Vec<Problem>| oracle.check_health(&Health::new(Side::West, problems));
+    let waits = "no running link has shown that this copy has whole transactions";
+    assert_eq!(check(vec![link(), table(waits)]), Ok(()));
+    assert_finds(check(vec![table(waits)]), "still reports");
+    assert_finds(check(vec![link(), table("timed out")]), "still reports");
+}
+
+#[test]
 fn a_table_of_a_mirror_must_itself_report_the_gap_of_its_link() {
     let (mut oracle, rows) = three_records();
     let in_west = |content| Reading {
