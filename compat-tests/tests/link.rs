@@ -639,7 +639,7 @@ fn an_expired_copy_reports_the_records_that_a_truncation_puts_below_its_start() 
     let copy = Broker::start(settings.with("log.retention.check.interval.ms", 100))?;
     let a = &source.bootstrap().to_owned();
     let b = &copy.bootstrap().to_owned();
-    let topics = ["idle", "seen", "unseen"];
+    let topics = ["elected", "idle", "seen", "unseen"];
     let produce_expired = |topic: &str| -> Result<()> {
         let producer: BaseProducer = client::config(a, &[]).create()?;
         let record = BaseRecord::to(topic).key("k").payload("v").timestamp(1_000);
@@ -656,31 +656,47 @@ fn an_expired_copy_reports_the_records_that_a_truncation_puts_below_its_start() 
     };
     ottla(
         a,
-        "topic create idle seen unseen -p 1 -c retention.ms=3600000",
+        "topic create elected idle passed seen unseen -p 1 -c retention.ms=3600000",
     )?;
     produce_expired("idle")?;
     let (settings, earlier) = (source.stop()?, folders[0].path().join("earlier"));
     let mut cp = Command::new("cp");
     process::run_ok(cp.arg("-r").arg(settings.data()).arg(&earlier), b"")?;
     let source = Broker::start(settings)?;
-    produce_expired("seen")?;
-    produce_expired("unseen")?;
+    for topic in ["elected", "passed", "seen", "unseen"] {
+        produce_expired(topic)?;
+    }
     ottla(b, &format!("link create l --from {a} --topics .*"))?;
     soon_copies_end_at(1)?;
+    eventually(|| {
+        ensure!(client::watermarks(b, "passed", 0)? == (1, 1));
+        Ok(())
+    })?;
 
     let stopped = copy.stop()?;
     let settings = source.kill()?;
     std::fs::remove_dir_all(settings.data())?;
     std::fs::rename(earlier, settings.data())?;
-    let _source = Broker::start(settings)?;
+    let source = Broker::start(settings)?;
     ottla(a, "produce unseen x")?;
+    // The records that follow have another leader epoch than the lost ones.
+    let _source = Broker::start(source.stop()?)?;
+    ottla(a, "produce passed x; produce passed y")?;
+    ottla(a, "topic trim passed --before 2 --yes")?;
+    produce_expired("elected")?;
     let _copy = Broker::start(stopped)?;
     soon_says(b, "link status l", "ends below offset 1")?;
     produce_expired("seen")?;
     ottla(b, "link resume l")?;
-    ottla(a, "produce idle y; produce seen y; produce unseen y")?;
+    for topic in topics {
+        ottla(a, &format!("produce {topic} y"))?;
+    }
     soon_copies_end_at(2)?;
-    assert_eq!(gaps(b, "l")?, ["seen 0..1", "unseen 0..1"]);
+    soon_says(b, "link status l", "removed offsets 1 to 1")?;
+    assert_eq!(
+        gaps(b, "l")?.join(", "),
+        "elected 0..1, passed 0..1, passed 1..2, seen 0..1, unseen 0..1"
+    );
     Ok(())
 }
 

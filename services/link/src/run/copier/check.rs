@@ -119,6 +119,7 @@ impl Copier {
             }
             Continuity::Gap(_) => {}
             Continuity::Unknown => {
+                let is_truncated = is_truncated || self.has_other_epoch(at, end, last_epoch)?;
                 self.store_doubt(at, topic, known.or(saved), is_truncated, &range)?
             }
         }
@@ -162,6 +163,18 @@ impl Copier {
         })
     }
 
+    /// Whether the source's record before `end` has another leader epoch than the one that was
+    /// copied, which the copy may have removed since.
+    fn has_other_epoch(&mut self, at: &At, end: i64, copied: Option<LeaderEpoch>) -> Outcome<bool> {
+        let Some(copied) = copied else {
+            return Ok(false);
+        };
+        let theirs = batch_at(&mut self.source, self.broker, at, end - 1)?;
+        let mut headers = theirs.headers();
+        Ok(headers
+            .any(|it| it.record_count > 0 && it.base_offset.0 < end && it.leader_epoch != copied))
+    }
+
     /// Stores the offsets at which nothing rules out a truncation as a gap. Copying goes on,
     /// because retention and compaction also remove the evidence from logs that were never
     /// truncated.
@@ -173,12 +186,13 @@ impl Copier {
         is_truncated: bool,
         range: &BatchRange,
     ) -> Outcome {
-        let start = range.log_start_offset;
-        let checked_from = known.map_or(0, |known| known.start.0.min(start));
         let from = if is_truncated {
-            // The copy's archive and table lack the new records even if those have expired.
-            checked_from
+            // The copy's archive and table lack the new records even if those have expired. The
+            // new leader may have ended below the old one's log start offset.
+            0
         } else {
+            let start = range.log_start_offset;
+            let checked_from = known.map_or(0, |known| known.start.0.min(start));
             checked_from.max(self.retained_from(at, topic, start)?)
         };
         let offsets = from..range.from;
@@ -296,7 +310,10 @@ impl Copier {
         }
         let ours = batch_at(&mut self.here, self.run.node.id(), at, end - 1)?;
         let theirs = batch_at(&mut self.source, self.broker, at, end - 1)?;
-        if !was_truncated {
+        if was_truncated {
+            copy.start = Offset(0);
+        } else if log.start <= copy.end {
+            // Expired offsets alone are no reason for a gap, but an actual gap names them too.
             copy.start = copy.start.max(Offset(ours.log_start_offset));
         }
         if let Some((ours, theirs)) = batches(ours.batches).zip(batches(theirs.batches)).next() {
