@@ -25,6 +25,9 @@ const LAG: Duration = Duration::from_millis(5_500);
 const TRIM_LAG: Duration = Duration::from_secs(5);
 /// How long the first leader is down after it. The new leader reuses its offsets meanwhile.
 const ABSENCE: Duration = Duration::from_secs(8);
+/// How long the aimed faults may wait for elections in total. If the stopped broker was the active
+/// controller, an election takes about eight seconds, because the started voter waits for it.
+const DELAY_MAX: Duration = Duration::from_secs(20);
 /// The index of the broker that gets other settings. It is the lowest, which writes the manifests.
 const ODD_BROKER: usize = 0;
 
@@ -57,9 +60,19 @@ impl Run {
         let mut script = self.script();
         let replicas = self.unclean_replicas();
         let faults_end = self.now() + FAULT_PHASE;
-        while self.now() < faults_end {
-            while let Some((_, aimed)) = script.pop_if(|(at, _)| *at <= self.now()) {
+        // The rest of the script is delayed until this machine leads the unclean topic.
+        let mut successor: Option<usize> = None;
+        let mut delay = Duration::ZERO;
+        while self.now() < faults_end + delay {
+            let now = self.now();
+            successor = successor.filter(|at| delay < DELAY_MAX && !self.leads_unclean_topic(*at));
+            while successor.is_none()
+                && let Some((_, aimed)) = script.pop_if(|(at, _)| *at + delay <= now)
+            {
                 self.aim(aimed, replicas);
+                if let Aimed::Stop { is_leader } = aimed {
+                    successor = replicas.map(|it| if is_leader { it.follower } else { it.leader });
+                }
             }
             for side in self.shared.scenario.sides() {
                 self.disturb_machines(side);
@@ -74,8 +87,16 @@ impl Run {
                 self.shared.count("splits between the clusters", 1);
             }
             self.step()?;
+            if successor.is_some() {
+                delay += self.now().saturating_sub(now);
+            }
         }
         Ok(())
+    }
+
+    fn leads_unclean_topic(&self, at: usize) -> bool {
+        let east = &self.sites[0];
+        east.leader((unclean_topic().name, 0)) == Some(east.world.machines[at].id)
     }
 
     pub(super) fn heal_faults(&mut self) {
