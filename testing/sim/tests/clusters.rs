@@ -504,8 +504,9 @@ fn each_check_of_copies_fails_when_its_rule_is_broken_on_purpose() {
     in_parallel(Defect::FOR_COPIES.len() as u64, |number| {
         let defect = Defect::FOR_COPIES[number as usize];
         let expected = match defect {
-            Defect::HoldsIgnoreTruncations => "of probes in east lacks a record",
-            Defect::LinksDeleteWithoutWaiting => "that its hold did not keep",
+            Defect::HoldsIgnoreTruncations
+            | Defect::TableHoldsIgnoreTruncations
+            | Defect::LinksDeleteWithoutWaiting => "that its hold did not keep",
             Defect::BackupsAreNotConfirmed | Defect::TruncationsAreForgotten => "the backup at",
             Defect::HealthOmitsLosses => "that health does not report",
             Defect::TablesForgetLosses => "without saying so",

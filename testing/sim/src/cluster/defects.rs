@@ -143,8 +143,10 @@ pub enum Defect {
     SegmentsAreNotReleased,
     /// The tier may use a hundred times its memory budget.
     TheBudgetIsIgnored,
-    /// After a truncation, the holds of the archive and of tables stay at their old end offsets.
+    /// After a truncation, the archive's holds stay at their old end offsets.
     HoldsIgnoreTruncations,
+    /// After a truncation, a table's holds stay at their old end offsets.
+    TableHoldsIgnoreTruncations,
     /// A link applies its source's log start offset without waiting for the copy's holds.
     LinksDeleteWithoutWaiting,
     /// A backup does not notice that the log was truncated while it was copied.
@@ -236,8 +238,9 @@ impl Defect {
         Defect::TheBudgetIsIgnored,
     ];
     /// The defects that the [`super::copies`] simulation detects.
-    pub const FOR_COPIES: [Defect; 14] = [
+    pub const FOR_COPIES: [Defect; 15] = [
         Defect::HoldsIgnoreTruncations,
+        Defect::TableHoldsIgnoreTruncations,
         Defect::LinksDeleteWithoutWaiting,
         Defect::BackupsAreNotConfirmed,
         Defect::TruncationsAreForgotten,

@@ -37,10 +37,22 @@ pub(super) fn scenario_for(defect: Defect) -> Scenario {
         Defect::HoldsIgnoreTruncations => {
             topic = Topic {
                 retention_ms: Some(RETENTION_MS),
-                table: Some(TableKind::Log),
                 ..unclean_topic()
             };
             scenario.overthrow = Some(Overthrow::default());
+        }
+        Defect::TableHoldsIgnoreTruncations => {
+            topic = Topic {
+                retention_ms: Some(RETENTION_MS),
+                table: Some(TableKind::Log),
+                ..unclean_topic()
+            };
+            // The archive's hold would keep the records, and a table that works reads them in time.
+            scenario.is_archived = false;
+            scenario.overthrow = Some(Overthrow {
+                meets_outage: true,
+                ..Overthrow::default()
+            });
         }
         Defect::BackupsAreNotConfirmed
         | Defect::TruncationsAreForgotten
@@ -48,6 +60,7 @@ pub(super) fn scenario_for(defect: Defect) -> Scenario {
             topic = unclean_topic();
             scenario.overthrow = Some(Overthrow {
                 meets_backup: defect == Defect::BackupsAreNotConfirmed,
+                meets_outage: false,
                 is_reversed: defect == Defect::TruncationsAreForgotten,
                 follows_trim: defect == Defect::EarlierStartsAreIgnored,
             });
@@ -72,9 +85,8 @@ pub(super) fn scenario_for(defect: Defect) -> Scenario {
 /// The defects that act on the brokers of the east.
 pub(super) struct Planted {
     defect: Option<Defect>,
-    /// The highest offsets up to which any broker has released the unclean topic.
-    archived_to: Offset,
-    committed_to: Offset,
+    /// The highest offset up to which the copy has released the unclean topic on any broker.
+    released_to: Offset,
     /// It keeps a failure on a broker's board.
     reporter: Option<Reporter>,
 }
@@ -83,8 +95,7 @@ impl Planted {
     pub(super) fn new(defect: Option<Defect>) -> Planted {
         Planted {
             defect,
-            archived_to: Offset::ZERO,
-            committed_to: Offset::ZERO,
+            released_to: Offset::ZERO,
             reporter: None,
         }
     }
@@ -119,7 +130,10 @@ impl Planted {
             for broker in brokers {
                 broker.replicas.hold.release(std::iter::empty());
             }
-        } else if self.defect == Some(Defect::HoldsIgnoreTruncations) {
+        } else if matches!(
+            self.defect,
+            Some(Defect::HoldsIgnoreTruncations | Defect::TableHoldsIgnoreTruncations)
+        ) {
             for broker in brokers {
                 let replicas = &broker.replicas;
                 if let Some(replica) = replicas.partitions.get(unclean_topic().name, 0)
@@ -127,15 +141,18 @@ impl Planted {
                     && let Ok(marks) = replica.marks()
                 {
                     let id = replica.topic_id;
-                    let archived = replicas.hold.archived_end((id, 0));
-                    self.archived_to = self.archived_to.max(archived.unwrap_or_default());
-                    self.committed_to = self.committed_to.max(guards.table.unwrap_or_default());
+                    let hold = &replicas.hold;
+                    // The topic has only one of the two copies.
+                    let released = guards.table.or(hold.archived_end((id, 0)));
+                    self.released_to = self.released_to.max(released.unwrap_or_default());
                     // The present epoch makes the old offsets count for the present log.
                     let epoch = marks.leader_epoch;
-                    let ends = vec![(self.archived_to, Some(epoch))];
-                    let hold = &replicas.hold;
-                    hold.release(std::iter::once((id, broker.clock.wall_ms(), ends)));
-                    hold.release_table(id, vec![(self.committed_to, epoch)]);
+                    if guards.table.is_some() {
+                        hold.release_table(id, vec![(self.released_to, epoch)]);
+                    } else {
+                        let ends = vec![(self.released_to, Some(epoch))];
+                        hold.release(std::iter::once((id, broker.clock.wall_ms(), ends)));
+                    }
                 }
             }
         }

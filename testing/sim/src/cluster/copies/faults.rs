@@ -144,6 +144,9 @@ impl Run {
                 script.push((election - 2 * SECOND, Aimed::SlowBackup));
             }
             script.push((election, Aimed::Stop { is_leader: true }));
+            if overthrow.meets_outage {
+                script.push((election + SECOND / 100, Aimed::LongOutage(Side::East)));
+            }
             let mut end = election + ABSENCE;
             if overthrow.is_reversed {
                 script.push((end, Aimed::Stop { is_leader: false }));

@@ -33,6 +33,8 @@ pub(super) enum Failover {
 pub(super) struct Overthrow {
     /// A backup takes its end offsets before the election, and copies after it.
     pub(super) meets_backup: bool,
+    /// The stores fail from the election on, so only the holds keep the new leader's records.
+    pub(super) meets_outage: bool,
     /// A second election brings the first leader's log back.
     pub(super) is_reversed: bool,
     /// The first leader's log is trimmed at its end and backed up, so the election moves the log
@@ -125,6 +127,7 @@ impl Scenario {
         };
         let overthrow = Overthrow {
             meets_backup: rng.random_bool(0.5),
+            meets_outage: false,
             is_reversed: rng.random_ratio(1, 3),
             follows_trim: seed % 16 == 13,
         };
