@@ -164,6 +164,10 @@ pub(super) fn apply_to_archive(
     objects: &mut Objects,
     request: &Request,
 ) -> Response {
+    if defect == Some(Defect::DeletionsTakeTheNextObject) {
+        take_next_records(objects, request);
+        return apply(objects, request);
+    }
     let response = apply_to_store(defect, objects, request);
     let edit: fn(&mut Manifest, &Objects) = match defect {
         Some(Defect::TruncationsAreForgotten) => |manifest, _| manifest.diverged.clear(),
@@ -180,6 +184,23 @@ pub(super) fn apply_to_archive(
         objects.insert(request.path.clone(), Bytes::from(json));
     }
     response
+}
+
+/// If the request deletes an object of records, removes the next one of its partition.
+fn take_next_records(objects: &mut Objects, request: &Request) {
+    let path = &request.path;
+    let has_records = |path: &str| path.ends_with(".records");
+    if matches!(request.operation, Operation::Delete)
+        && has_records(path)
+        && let Some((folder, _)) = path.rsplit_once('/')
+    {
+        let prefix = format!("{folder}/");
+        let is_later = |it: &&String| *it > path && it.starts_with(&prefix) && has_records(it);
+        let next = objects.keys().find(is_later).cloned();
+        if let Some(next) = next {
+            objects.remove(&next);
+        }
+    }
 }
 
 /// Returns a manifest and the id of its cluster.
