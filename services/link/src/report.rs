@@ -25,7 +25,7 @@ pub(crate) enum Line {
         id: String,
         name: String,
     },
-    Partition(Progress),
+    Partition(Box<Progress>),
     Gap(Gap),
     Round(Round),
     /// A note about something that the link does not copy.

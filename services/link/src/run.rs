@@ -126,7 +126,12 @@ impl Links {
         if let Some(run) = self.all().into_iter().find(|run| run.name == name) {
             lines.extend((run.writers.load(Ordering::SeqCst) > 0).then_some(Line::Writing));
             lines.extend(run.sync_report.lock().clone());
-            lines.extend(run.reported().into_iter().map(Line::Partition));
+            lines.extend(
+                run.reported()
+                    .into_iter()
+                    .map(Box::new)
+                    .map(Line::Partition),
+            );
         }
         lines.extend(self.node.copies(name).into_iter().map(|copy| Line::Copy {
             id: copy.id.to_string(),

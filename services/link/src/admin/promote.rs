@@ -78,7 +78,11 @@ pub fn promote(here: &mut Cluster, name: &str, at_once: bool) -> Outcome<Lacking
             last.notes
                 .push("the source may have topics and group offsets that were not copied".into());
         }
-        let partitions = last.partitions.into_iter().map(Line::Partition);
+        let partitions = last
+            .partitions
+            .into_iter()
+            .map(Box::new)
+            .map(Line::Partition);
         let lines = partitions.chain(last.notes.into_iter().map(Line::Note));
         stored::change(here, name, lists(lines))?;
     }

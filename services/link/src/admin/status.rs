@@ -63,7 +63,7 @@ pub fn status(here: &mut Cluster, name: &str) -> Outcome<Status> {
         .flatten()
     {
         match line {
-            Line::Partition(one) => partitions.push(one),
+            Line::Partition(one) => partitions.push(*one),
             Line::Note(note) => notes.push(note),
             _ => {}
         }
@@ -115,7 +115,7 @@ fn collect_reports(here: &mut Cluster, status: &mut Status) -> Outcome {
         for line in lines {
             match line {
                 Line::Partition(one) if leaders.get(&one.at).is_none_or(|id| *id == broker) => {
-                    all.insert(one.at.clone(), one);
+                    all.insert(one.at.clone(), *one);
                 }
                 Line::Partition(_) | Line::Gap(_) | Line::Ready | Line::Copy { .. } => {}
                 Line::Round(round) => drop(status.round.get_or_insert(round)),

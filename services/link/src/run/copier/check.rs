@@ -76,7 +76,9 @@ impl Copier {
         let known = self.run.note(at, |one| one.checked).flatten();
         let known = known.filter(|known| known.end.0 >= end);
         let saved = known.is_none().then(|| saved_check(link, at, topic));
-        let last_epoch = known.or(saved.flatten()).and_then(|one| one.last_epoch);
+        let last_epoch = known
+            .or_else(|| saved.flatten())
+            .and_then(|one| one.last_epoch);
         // A source that is put back to a snapshot reuses its epochs, so the saved one counts only
         // where the source may have removed the copy's last batch first.
         let saved = saved.flatten().filter(|_| {

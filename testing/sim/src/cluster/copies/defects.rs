@@ -143,7 +143,7 @@ impl Planted {
                     let id = replica.topic_id;
                     let hold = &replicas.hold;
                     // The topic has only one of the two copies.
-                    let released = guards.table.or(hold.archived_end((id, 0)));
+                    let released = guards.table.or_else(|| hold.archived_end((id, 0)));
                     self.released_to = self.released_to.max(released.unwrap_or_default());
                     // The present epoch makes the old offsets count for the present log.
                     let epoch = marks.leader_epoch;
