@@ -10,6 +10,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use ottla_archive::as_of::Archived;
 use ottla_archive::backup::Goal;
 use ottla_archive::catalog::{Catalog, Part};
+use ottla_archive::format::{Draft, Piece};
 use ottla_archive::restore::RestoreRequest;
 use ottla_archive::restore::plan::Plan;
 use ottla_archive::restore::source::{Source, SourceTopic};
@@ -30,8 +31,10 @@ use ottla_protocol::messages::write_txn_markers_request::{
 };
 use ottla_protocol::messages::{ProduceRequest, WriteTxnMarkersRequest};
 use ottla_protocol::private_tags::STAMP_TAG;
+use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_security::sasl::{Login, Mechanism};
 use ottla_security::{Identity, Principal, Secret};
+use ottla_storage::log::WindowBound;
 use ottla_store::Store;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -141,6 +144,25 @@ impl Site {
             Some(Part::Object(object)) => self.folder.join("archive").join(object.path()),
             other => panic!("{other:?}"),
         }
+    }
+
+    /// Changes the only piece of the last object of partition 0, and seals the object again.
+    fn rewrite_last_object(&self, topic: &str, change: impl FnOnce(&mut Piece)) {
+        let catalog = self.catalog();
+        let topics = catalog.newest().unwrap().topics;
+        let topic = topics.iter().find(|one| one.name == topic).unwrap();
+        let Some(Part::Object(object)) = catalog.parts(topic, 0).unwrap().pop() else {
+            panic!("the partition does not end with an object");
+        };
+        let mut pieces = catalog.read(&object).unwrap();
+        assert_eq!(pieces.len(), 1);
+        change(&mut pieces[0]);
+        let mut draft = Draft::default();
+        draft.push(&pieces[0]);
+        let (name, chunks) = draft.seal((topic.id, 0), 0).unwrap();
+        let path = self.folder.join("archive").join(object.path());
+        std::fs::remove_file(&path).unwrap();
+        std::fs::write(path.with_file_name(name.to_string()), chunks.concat()).unwrap();
     }
 }
 
@@ -711,6 +733,34 @@ fn a_log_begins_where_it_began_then_and_retention_takes_nothing_unawares() {
 }
 
 #[test]
+fn all_records_come_back_although_the_log_has_started_again_inside_a_batch() {
+    let folder = tempfile::tempdir().unwrap();
+    let site = Site::start(&folder, "data", &[]);
+    site.run("topic create t -p 1");
+    site.run("produce t a b c");
+    site.run("backup create");
+    site.run("produce t d e");
+    site.run("topic trim t --before 3 --yes");
+    site.run("backup create");
+    // A mirror whose records have expired takes the next batch whole. If its source was truncated,
+    // that batch may have other records at offsets that are archived already.
+    site.rewrite_last_object("t", |piece| {
+        assert_eq!((piece.log_start, piece.offsets.clone()), (3, 3..5));
+        let mut builder = BatchBuilder::new();
+        for value in ["x", "y", "d", "e"] {
+            builder.append(now_ms(), None, Some(value.as_bytes()), &[]);
+        }
+        let mut batch = builder.build().unwrap();
+        batch.stamp(Offset(1), LeaderEpoch(0));
+        piece.batches = batch.freeze();
+    });
+    site.run("backup restore --rename t=all --all-records");
+    assert_eq!(site.read("all"), ["0=a", "1=b", "2=c", "3=d", "4=e"]);
+    site.run("backup restore --rename t=kept");
+    assert_eq!(site.read("kept"), ["3=d", "4=e"]);
+}
+
+#[test]
 fn a_lost_object_refuses_or_is_named_and_its_abort_marker_still_counts() {
     let folder = tempfile::tempdir().unwrap();
     let site = Site::start(&folder, "data", &[]);
@@ -821,6 +871,40 @@ fn a_compacted_topic_keeps_its_gaps_and_a_time_that_compaction_took_is_refused()
     site.run("backup restore --suffix 2");
     assert_eq!(site.read("t2"), ["1=1", "3=3"]);
     assert_eq!(site.digest("t2"), site.digest("t"));
+}
+
+#[test]
+fn a_command_and_the_brokers_leave_out_a_topic_whose_object_was_compacted_after_their_time() {
+    const WHY: &str = "compaction removed records before they were copied";
+    let folder = tempfile::tempdir().unwrap();
+    let archive = folder.path().join("archive");
+    let site = Site::start(&folder, "data", &[]);
+    site.run("topic create t u -p 1 -c cleanup.policy=compact");
+    site.run("produce t -K: a:1 b:1");
+    site.run("produce u -K: a:1");
+    site.run("backup create");
+    // Only the objects of this writer remain. The compaction is later than any backup of the test.
+    site.rewrite_last_object("t", |piece| {
+        piece.append_metadata.as_mut().unwrap().compaction = WindowBound {
+            below: Offset(2),
+            cut: Offset(2),
+            time_ms: Some(now_ms() + 3_600_000),
+        };
+    });
+    std::fs::remove_dir_all(archive.join("manifests")).unwrap();
+
+    site.says("backup create", 7, &[WHY]);
+    let command_ms = site.catalog().newest().unwrap().time_ms;
+    drop(site);
+    let url = format!("ottla.archive.url={}", archive.display());
+    let site = Site::start(&folder, "data", &[&url, "ottla.archive.interval.ms=1000"]);
+    until(|| {
+        let newest = site.catalog().newest().unwrap();
+        assert!(newest.topics.iter().all(|topic| topic.name != "t"));
+        newest.time_ms > command_ms
+            && newest.current().any(|topic| topic.name == "u")
+            && newest.lacks.iter().any(|lack| lack.contains(WHY))
+    });
 }
 
 /// Returns the partition, offset and checksum of each batch of `t`.

@@ -495,6 +495,33 @@ fn a_commit_counts_from_its_stamp_and_is_in_doubt_when_its_marker_may_be_lost() 
 }
 
 #[test]
+fn a_mirror_that_is_behind_the_compaction_of_its_source_is_exact_at_the_time_of_its_backup() {
+    let mut world = World::new(0);
+    for key in [1, 2, 3] {
+        world.append(0, None, What::Value(key));
+    }
+    // The source has replaced key 2 at offset 4, which the mirror has not copied yet.
+    world.logs[0].appends[1].is_compacted = true;
+    world.logs[0].compaction = WindowBound {
+        below: Offset(3),
+        cut: Offset(5),
+        time_ms: Some(CREATED_MS + 10),
+    };
+    let backup_ms = CREATED_MS + 20;
+    world.now_ms = backup_ms;
+    world.back_up();
+    let archived = Archived::open(world.catalog.clone()).unwrap();
+    assert_eq!(archived.cut(id(0), backup_ms).unwrap().flaws, []);
+    let state = table(&archived, &At::Time(backup_ms)).unwrap();
+    assert_eq!(state, Table::from([(1, (0, 0)), (3, (0, 2))]));
+
+    // No backup shows what the mirror had at an earlier time.
+    let flaws = archived.cut(id(0), backup_ms - 1).unwrap().flaws;
+    assert_eq!(flaws.len(), 1, "{flaws:?}");
+    assert!(flaws[0].1.contains("were compacted"), "{flaws:?}");
+}
+
+#[test]
 fn without_append_times_the_timestamps_serve_and_the_answer_says_so() {
     let mut world = World {
         has_times: false,

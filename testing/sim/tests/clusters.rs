@@ -480,25 +480,6 @@ fn every_copy_has_each_committed_record_or_reports_its_loss() {
     assert!(rare.is_empty(), "too seldom: {rare:?} in {met:#?}");
 }
 
-/// In the first seed, a mirror is behind its source's compaction. In the others, a low disk
-/// compacts records between the time of a backup and their copy.
-#[test]
-fn backups_restore_although_compaction_is_ahead_of_them() {
-    let seeds = [10, 11, 19];
-    in_parallel(seeds.len() as u64, |number| {
-        let seed = seeds[number as usize];
-        if let Err(failure) = copies::run(seed, None) {
-            panic!("seed {seed}: {failure}");
-        }
-    });
-}
-
-/// In this seed, a mirror's records expire, and its truncated source has a batch across its end.
-#[test]
-fn all_records_restore_although_a_mirror_has_started_again_inside_a_batch() {
-    copies::run(57, None).unwrap_or_else(|failure| panic!("{failure}"));
-}
-
 #[test]
 fn each_check_of_copies_fails_when_its_rule_is_broken_on_purpose() {
     in_parallel(Defect::FOR_COPIES.len() as u64, |number| {

@@ -1,7 +1,9 @@
-//! Tests the losses of a partition that begins a generation.
+//! Tests the losses of a partition that begins a generation, and which compactions overtake a
+//! backup.
 
 use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::types::Offset;
+use ottla_state::query::Bounds;
 use ottla_storage::archive::BufferPool;
 use ottla_storage::log::{AppendTimeMetadata, Span};
 use ottla_store::Store;
@@ -102,4 +104,39 @@ fn a_new_generation_misses_the_records_from_after_the_time_of_the_last_backup() 
         let missed = goal.missed(&task, expected, MissedCause::Removed);
         assert_eq!(losses.unwrap(), [missed]);
     }
+}
+
+#[test]
+fn a_mirror_overtakes_a_backup_only_by_its_own_compaction_with_later_records() {
+    let task = Task {
+        topic: "t".to_owned(),
+        topic_id: TopicId::default(),
+        partition: 0,
+        replica: None,
+        end: 4,
+    };
+    let is_overtaken = |cleaned_to: i64, cut: i64| {
+        let bounds = Bounds {
+            cleaned_to,
+            ..Bounds::default()
+        };
+        let goal = Goal {
+            manifest: backup(task.topic_id, TIME_MS, 0, 0..4),
+            bounds: BTreeMap::from([(task.of(), bounds)]),
+            ..Goal::default()
+        };
+        let mut now = goal.manifest.topics[0].offsets(0);
+        now.leader_epoch = Some(LeaderEpoch::FIRST_OF_MIRROR.0);
+        // The records have their source's append times, which are before the backup time.
+        let bound = WindowBound {
+            below: Offset(4),
+            cut: Offset(cut),
+            time_ms: Some(TIME_MS - 1),
+        };
+        let offsets = 0..4;
+        goal.needs(&task, now, &CompactedRange { offsets, bound })
+    };
+    assert!(is_overtaken(4, 5));
+    assert!(!is_overtaken(4, 4), "the backup has the later records");
+    assert!(!is_overtaken(0, 5), "only the source has compacted");
 }
