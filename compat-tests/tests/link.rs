@@ -594,6 +594,33 @@ fn a_copy_that_follows_a_trim_at_its_end_reports_the_truncation_before_it() -> R
 }
 
 #[test]
+fn a_resume_reports_a_known_truncation_although_the_source_has_reused_its_epoch() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let source = Broker::start(quick(Settings::new(folder.path())?))?;
+    let copy = Broker::start_ours(quick)?;
+    let (a, b) = (&source.bootstrap().to_owned(), copy.bootstrap());
+    ottla(a, "topic create t -p 1; produce t a")?;
+    let (settings, earlier) = (source.stop()?, folder.path().join("earlier"));
+    let mut cp = Command::new("cp");
+    process::run_ok(cp.arg("-r").arg(settings.data()).arg(&earlier), b"")?;
+    let source = Broker::start(settings)?;
+    ottla(a, "produce t b")?;
+    ottla(b, &format!("link create l --from {a} --topics t"))?;
+    soon_equal(a, b, "t")?;
+
+    let settings = source.kill()?;
+    std::fs::remove_dir_all(settings.data())?;
+    std::fs::rename(earlier, settings.data())?;
+    let _source = Broker::start(settings)?;
+    soon_says(b, "link status l", "ends below offset 2")?;
+    ottla(a, "produce t x; topic trim t --before 2 --yes; produce t y")?;
+    ottla(b, "link resume l")?;
+    soon_says(b, "consume t -e", "y")?;
+    assert_eq!(gaps(b, "l")?, ["t 0..2"]);
+    Ok(())
+}
+
+#[test]
 fn a_restarted_link_reports_no_gap_after_a_trim_and_a_clean_election() -> Result<()> {
     let folders = [tempfile::tempdir()?, tempfile::tempdir()?];
     let source = Broker::start(quick(Settings::new(folders[0].path())?))?;

@@ -337,6 +337,10 @@ impl Copier {
                 log.epochs = Epochs::Unknown;
             }
         }
+        // The source may have reused its epochs, so only a batch refutes a known truncation.
+        if was_truncated && !matches!(continuity::check(&copy, &log), Continuity::Diverged { .. }) {
+            copy.checked_in = None;
+        }
         Ok(continuity::check(&copy, &log))
     }
 
