@@ -82,6 +82,9 @@ pub struct Progress {
     /// The records that the source had at the last check, and its leader epoch then.
     #[serde(skip)]
     pub checked: Option<Position>,
+    /// The leader epoch in the source's latest metadata.
+    #[serde(skip)]
+    pub source_epoch: Option<i32>,
     /// When the copy was last caught up or made progress, or when copying began.
     #[serde(skip)]
     pub moved_at: Option<Instant>,

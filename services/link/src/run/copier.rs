@@ -49,6 +49,16 @@ struct FetchState {
     checked: Option<Leader>,
 }
 
+impl FetchState {
+    /// Whether an empty response needs no check. A fetch does not show a new epoch of the same
+    /// leader, which must be checked while the source still has a batch to compare.
+    fn is_settled(&self, marks: (i64, i64), source_epoch: Option<i32>) -> bool {
+        self.marks == Some(marks)
+            && self.resend_at.is_none_or(|due| now() < due)
+            && self.checked.map(|leader| leader.epoch) >= source_epoch
+    }
+}
+
 struct Copier {
     run: Arc<Run>,
     broker: i32,
@@ -162,9 +172,8 @@ impl Copier {
         let is_quiet = |at: &At, range: &BatchRange| {
             let start = self.start_of_copy(link, &share[at], at, range);
             let marks = (start, range.high_watermark);
-            let state = &self.states[at];
-            let is_due = state.resend_at.is_some_and(|due| due <= now());
-            range.is_empty() && state.marks == Some(marks) && !is_due
+            let source_epoch = self.run.note(at, |one| one.source_epoch).flatten();
+            range.is_empty() && self.states[at].is_settled(marks, source_epoch)
         };
         let (quiet, changed): (BTreeMap<_, _>, _) = fetched
             .into_iter()
@@ -331,5 +340,26 @@ impl Copier {
         self.states.remove(at);
         self.backing_off.insert(at.clone(), now() + POLL);
         self.run.fail(at, failure);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_idle_partition_is_checked_in_each_new_epoch_of_its_leader() {
+        let state = FetchState {
+            topic_id: TopicId::ZERO,
+            end: 5,
+            marks: Some((0, 5)),
+            resend_at: None,
+            checked: Some(Leader {
+                broker: 1,
+                epoch: 3,
+            }),
+        };
+        let is_settled = |epoch| state.is_settled((0, 5), Some(epoch));
+        assert_eq!([2, 3, 4].map(is_settled), [true, true, false]);
     }
 }

@@ -150,6 +150,7 @@ fn shares(
         if let Some(failure) = layout.stops(link, &topic) {
             run.fail(&at, &failure);
         } else if let Some(leader) = layout.leader(&at) {
+            run.note(&at, |one| one.source_epoch = Some(leader.epoch));
             let remote = (leader.broker, source.address(leader.broker).to_owned());
             shares.entry(remote).or_default().insert(at, topic);
         } else {

@@ -235,7 +235,7 @@ impl Copier {
             let saved = saved_check(link, at, topic)?;
             let checked = self.run.note(at, |one| one.checked)??;
             let epoch = checked.checked_in?;
-            (saved.checked_in != Some(epoch) || saved.last_epoch != checked.last_epoch).then(|| {
+            is_outdated(&saved, &checked, || has_own_retention(link, topic)).then(|| {
                 let last = checked.last_epoch.map_or(-1, |epoch| epoch.0);
                 let key = format!("{CHECKED_PREFIX}{}.{}", topic.id, at.1);
                 (key, Some(format!("{},{},{last}", epoch.0, checked.start.0)))
@@ -582,6 +582,15 @@ fn saved_check(link: &Link, at: &At, topic: &LocalTopic) -> Option<Position> {
     })
 }
 
+/// Whether `checked` must be stored. The log start offset moves too often for that, so it counts
+/// only when the source has become empty and the copy keeps its records.
+fn is_outdated(saved: &Position, checked: &Position, keeps_more: impl FnOnce() -> bool) -> bool {
+    let is_emptied = checked.start >= checked.end && saved.start < checked.start;
+    saved.checked_in != checked.checked_in
+        || saved.last_epoch != checked.last_epoch
+        || is_emptied && keeps_more()
+}
+
 fn was_truncated(link: &Link, at: &At, topic: &LocalTopic) -> bool {
     let keys = &link.truncated;
     !keys.is_empty() && keys.contains_key(&format!("{}.{}", topic.id, at.1))
@@ -616,4 +625,22 @@ fn batch_at(cluster: &mut Cluster, broker: i32, at: &At, offset: i64) -> Outcome
         )));
     }
     Ok(range)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_start_offset_is_stored_once_when_only_the_copy_has_records_left() {
+        let from = |start| Position {
+            start: Offset(start),
+            end: Offset(5),
+            ..Position::default()
+        };
+        assert!(is_outdated(&from(0), &from(5), || true));
+        assert!(!is_outdated(&from(5), &from(5), || true));
+        assert!(!is_outdated(&from(0), &from(4), || true));
+        assert!(!is_outdated(&from(0), &from(5), || false));
+    }
 }
