@@ -85,9 +85,9 @@ pub struct Link {
     /// the source was compacted at the first one, a comma, and its time. Keyed by the local topic
     /// id, a dot, and the partition.
     pub first_fetches: Keys,
-    /// For each partition whose copy may keep records that its source removes: a leader epoch in
-    /// which the source continued the copy, the source's log start offset then, and the source's
-    /// epoch of the last copied record or -1, with commas. Keyed like `first_fetches`.
+    /// For each partition: a leader epoch in which the source continued the copy, the source's log
+    /// start offset then, and the source's epoch of the last copied record or -1, with commas.
+    /// Keyed like `first_fetches`.
     pub checked: Keys,
     /// For each partition whose source was found truncated and has passed no check since: the end
     /// of the copy. Keyed like `first_fetches`.

@@ -25,8 +25,8 @@ use ottla_service::{Context, Failure, FailureKind, Job, JobHandle, Next, pick_ow
 use super::Run;
 use crate::admin::stored;
 use crate::definition::{
-    BEGAN_PREFIX, CHECKED_PREFIX, FOLLOWED_PREFIX, KEPT_PREFIX, Keys, Link, State,
-    TRUNCATED_PREFIX, mark,
+    BEGAN_PREFIX, CHECKED_PREFIX, FIRST_FETCH_PREFIX, FOLLOWED_PREFIX, KEPT_PREFIX, Keys, Link,
+    State, TRUNCATED_PREFIX, mark,
 };
 use crate::layout::{Layout, LocalTopic, Topic};
 use crate::report::{Line, Round, failed};
@@ -239,6 +239,7 @@ impl MetadataSync<'_> {
         let mut purged = Vec::new();
         for (prefix, keys) in [
             (CHECKED_PREFIX, &link.checked),
+            (FIRST_FETCH_PREFIX, &link.first_fetches),
             (TRUNCATED_PREFIX, &link.truncated),
         ] {
             let gone = keys.keys().filter(is_purged);

@@ -126,7 +126,7 @@ impl Copier {
             }
         }
         if was_truncated {
-            let key = format!("{TRUNCATED_PREFIX}{}.{}", topic.id, at.1);
+            let key = format!("{TRUNCATED_PREFIX}{}", key_of(at, topic));
             stored::change(&mut self.here, &link.name, [(key, None)])?;
         }
         self.note_checked(at, leader, last_epoch, &range);
@@ -237,7 +237,7 @@ impl Copier {
             let epoch = checked.checked_in?;
             is_outdated(&saved, &checked, || has_own_retention(link, topic)).then(|| {
                 let last = checked.last_epoch.map_or(-1, |epoch| epoch.0);
-                let key = format!("{CHECKED_PREFIX}{}.{}", topic.id, at.1);
+                let key = format!("{CHECKED_PREFIX}{}", key_of(at, topic));
                 (key, Some(format!("{},{},{last}", epoch.0, checked.start.0)))
             })
         };
@@ -420,7 +420,7 @@ impl Copier {
         let from = range.from;
         let now_ms = wall_ms();
         let (compacted_below, purged_below) = range.compaction().unzip();
-        let key = format!("{}.{}", topic.id, at.1);
+        let key = key_of(at, topic);
         let first_fetch = link.first_fetches.get(&key);
         // The source's log starts at or after the end of the copy, so none of the copy's existing
         // records remain.
@@ -534,7 +534,7 @@ impl Copier {
     ) -> Result<T, CheckFailure> {
         let index = at.1;
         let end = self.states[at].end;
-        let key = format!("{TRUNCATED_PREFIX}{}.{index}", topic.id);
+        let key = format!("{TRUNCATED_PREFIX}{}", key_of(at, topic));
         self.store(key, end.to_string())?;
         let cause = format!("the source was truncated: partition {index} {how} below offset {end}");
         self.stop(topic, cause)
@@ -568,9 +568,14 @@ impl Copier {
     }
 }
 
+/// Returns the part of a partition's metadata keys that follows their prefix.
+fn key_of(at: &At, topic: &LocalTopic) -> String {
+    format!("{}.{}", topic.id, at.1)
+}
+
 /// Returns what [`Copier::save_checks`] has stored, or else the source's first epoch.
 fn saved_check(link: &Link, at: &At, topic: &LocalTopic) -> Option<Position> {
-    let value = link.checked.get(&format!("{}.{}", topic.id, at.1));
+    let value = link.checked.get(&key_of(at, topic));
     let (epoch, rest) = value.map_or("0,0,-1", String::as_str).split_once(',')?;
     let (start, last) = rest.split_once(',')?;
     let last = LeaderEpoch(last.parse().ok()?);
@@ -593,7 +598,7 @@ fn is_outdated(saved: &Position, checked: &Position, keeps_more: impl FnOnce() -
 
 fn was_truncated(link: &Link, at: &At, topic: &LocalTopic) -> bool {
     let keys = &link.truncated;
-    !keys.is_empty() && keys.contains_key(&format!("{}.{}", topic.id, at.1))
+    !keys.is_empty() && keys.contains_key(&key_of(at, topic))
 }
 
 fn gap(at: &At, topic: &LocalTopic, missed: Missed, offsets: Range<i64>) -> Gap {
