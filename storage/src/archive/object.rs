@@ -141,7 +141,7 @@ impl Draft {
         let offsets = self.offsets?;
         let last = self.last_header.unwrap_or([0; BATCH_HEADER_BYTES]).to_vec();
         let label = label(of, generation, &offsets);
-        // The checksum is varied through the first piece's log start offset, which no reader uses.
+        // The checksum is varied through the first piece's log start offset, which becomes unknown.
         let varied = label.len() + size_of::<i64>()..label.len() + 2 * size_of::<i64>();
         let mut head = [label, self.entries, last].concat();
         let noted = Vec::from_iter(notes.iter().filter_map(Name::damaged_checksum));
