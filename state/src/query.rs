@@ -307,7 +307,7 @@ pub struct Bounds {
     /// is gone. Earlier releases send none.
     #[serde(default)]
     pub last_epoch: Option<LeaderEpoch>,
-    /// The part of `compacted_to` that this replica has compacted itself. A mirror copies the rest
+    /// The part of `compacted_to` that this cluster has compacted itself. A mirror copies the rest
     /// from its source.
     #[serde(default)]
     pub cleaned_to: i64,

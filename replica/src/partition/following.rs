@@ -43,18 +43,14 @@ impl LeaderOffsets {
     /// such metadata, it is inferred from gaps in the offsets.
     pub(super) fn compaction(
         &self,
-        mut end: Offset,
+        end: Offset,
         batches: &[RecordBatch],
         now_ms: i64,
     ) -> WindowBound {
         if let Some(append_metadata) = &self.append_metadata {
             return append_metadata.compaction;
         }
-        let is_dense = batches.iter().map(RecordBatch::header).all(|header| {
-            let from = std::mem::replace(&mut end, header.last_offset().next());
-            end - from <= i64::from(header.record_count)
-        });
-        if is_dense {
+        if is_dense(end, batches) {
             WindowBound::default()
         } else {
             WindowBound {
@@ -64,6 +60,14 @@ impl LeaderOffsets {
             }
         }
     }
+}
+
+/// Whether the batches have a record at each offset from `end` on.
+fn is_dense(mut end: Offset, batches: &[RecordBatch]) -> bool {
+    batches.iter().map(RecordBatch::header).all(|header| {
+        let from = std::mem::replace(&mut end, header.last_offset().next());
+        end - from <= i64::from(header.record_count)
+    })
 }
 
 /// The follow-up work after a follower's append.
@@ -108,6 +112,10 @@ impl Partition {
     ) -> Result<Replicated, PartitionError> {
         let end = self.marks()?.log_end_offset;
         let compaction = leader.compaction(end, &batches, times.now_ms);
+        // The leader does not say who has compacted. Only in a mirror is it usually the source.
+        if compaction.below > end && !epoch.is_of_mirror() && !is_dense(end, &batches) {
+            self.timeline()?.note_cleaned_to(compaction.below);
+        }
         let purged_below = leader
             .removals
             .as_ref()

@@ -95,6 +95,7 @@ impl Log {
         self.config = original.config.clone();
         self.inherit(&original.timeline().append_metadata(&(end..end)));
         let past = original.timeline();
+        self.timeline().note_cleaned_to(past.cleaned_to());
         self.timeline()
             .note_compaction(past.compaction(), past.purged_below())?;
         self.epochs = original.epochs.clone();

@@ -64,7 +64,7 @@ pub struct History {
     /// Compaction has removed nothing at or above this offset. It is raised before records are
     /// removed.
     pub compacted_to: Offset,
-    /// The end of this replica's own compaction. `compacted_to` also covers that of a source.
+    /// The end of this cluster's own compaction. `compacted_to` also covers that of a source.
     pub cleaned_to: Offset,
     /// The largest difference between a commit marker's append time and its timestamp. `None` if
     /// the only markers are from earlier releases, whose timestamps identify no transaction.
@@ -93,13 +93,15 @@ impl Log {
         let now_ms = memory.tick(now_ms);
         let unnoted = self.unnoted_deletion(memory.deletion, stable_end, now_ms);
         let window = unnoted.unwrap_or(memory.deletion).max(memory.compaction);
+        // The window file of an earlier release lacks this offset.
+        let cleaned_to = memory.cleaned_to.max(self.compacted_to);
         History {
             now_ms,
             created_ms: self.topic_id.created_ms(),
             window_offset: window.cut,
             window_ms: window.time_ms,
             compacted_to: memory.compaction.below,
-            cleaned_to: self.compacted_to.min(memory.compaction.below),
+            cleaned_to: cleaned_to.min(memory.compaction.below),
             marker_skew_ms: memory.marker_skew_ms,
         }
     }
@@ -249,6 +251,7 @@ impl Log {
     fn assume_compaction(&mut self, below: Offset) {
         let mut memory = self.timeline().memory.lock();
         memory.purged_below = memory.purged_below.max(below);
+        memory.cleaned_to = memory.cleaned_to.max(below);
         memory.compaction = memory.compaction.max(WindowBound {
             below,
             cut: self.log_end_offset,

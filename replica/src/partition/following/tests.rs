@@ -163,6 +163,37 @@ fn a_follower_has_the_leaders_records_and_learns_what_is_committed() {
 }
 
 #[test]
+fn a_follower_counts_the_gaps_that_it_fetches_as_its_clusters_compaction_except_in_a_mirror() {
+    let cleaned_to = |epoch: i32, offset: i64| {
+        let follower = replica(2);
+        let now = Instant::now();
+        follower.assign(role(2, 1, epoch), now);
+        let mut builder = BatchBuilder::new();
+        builder.append(1, Some(b"k"), Some(b"v"), &[]);
+        let mut batch = builder.build().unwrap();
+        batch.stamp(Offset(offset), LeaderEpoch(epoch));
+        let mut metadata = AppendTimeMetadata::default();
+        metadata.compaction.below = Offset(5);
+        let leader = LeaderOffsets {
+            high_watermark: Offset(5),
+            log_start_offset: Offset::ZERO,
+            append_metadata: Some(metadata),
+            removals: None,
+        };
+        let times = Times { now, now_ms: 1 };
+        follower
+            .append_as_follower(LeaderEpoch(epoch), vec![batch], leader, times)
+            .unwrap();
+        follower.history(1).unwrap().cleaned_to.0
+    };
+    let mirror = LeaderEpoch::FIRST_OF_MIRROR.0;
+    let promoted = 2 * mirror;
+    assert_eq!(cleaned_to(promoted, 4), 5);
+    assert_eq!(cleaned_to(promoted, 0), 0, "no record is missing");
+    assert_eq!(cleaned_to(mirror, 4), 0);
+}
+
+#[test]
 fn what_only_the_old_leader_has_is_cut_off_by_epochs_and_not_by_the_high_watermark() {
     let (one, two) = (replica(1), replica(2));
     append(&one, b"a");

@@ -359,6 +359,7 @@ impl Compaction {
             let time_ms = timeline.time_of(bound.cut, self.limits.now_ms)?;
             bound.time_ms = Some(time_ms.min(self.window.decided_ms));
         }
+        timeline.note_cleaned_to(bound.below);
         Ok(timeline.note_compaction(bound, self.window.purged_below)?)
     }
 

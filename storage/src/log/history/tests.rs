@@ -390,6 +390,26 @@ fn a_deletion_moves_the_window_to_its_moment_or_if_that_is_lost_to_a_later_one()
 }
 
 #[test]
+fn the_end_of_a_logs_own_compaction_survives_a_crash_without_the_cleaner_checkpoint() {
+    let mut story = Story::new(config(true));
+    (0..4).for_each(|_| story.put(1, None));
+    story.seal();
+    story.compact(4);
+    (0..4).for_each(|_| story.put(1, None));
+    story.seal();
+    let of_source = WindowBound {
+        below: Offset(8),
+        ..WindowBound::default()
+    };
+    let timeline = story.log.timeline();
+    timeline.note_compaction(of_source, Offset::ZERO).unwrap();
+    story.restart(Crash::Process);
+    let history = story.history();
+    assert_eq!(history.cleaned_to, Offset(4));
+    assert_eq!(history.compacted_to, Offset(8));
+}
+
+#[test]
 fn a_compaction_that_left_no_word_moves_the_window_to_the_next_start_once() {
     for cause in ["earlier release", "damaged", "removed"] {
         let mut story = Story::new(config(cause != "earlier release"));

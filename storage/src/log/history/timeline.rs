@@ -57,6 +57,7 @@ pub(super) struct Files {
     pub(super) deletion_unsynced: bool,
     pub(super) compaction: WindowBound,
     pub(super) purged_below: Offset,
+    pub(super) cleaned_to: Offset,
     /// The number of leading pages of the append times file that have no times left to drop.
     pub(super) thin_pages: u64,
 }
@@ -82,6 +83,8 @@ pub(super) struct Memory {
     pub(super) compaction: WindowBound,
     /// All tombstones and markers that compaction removed as expired were below this offset.
     pub(super) purged_below: Offset,
+    /// The part of `compaction` that is this cluster's own, and not that of a mirror's source.
+    pub(super) cleaned_to: Offset,
     /// The offset below which the file has been checked for unneeded times.
     pub(super) shrunk_to: Offset,
     pub(super) is_gone: bool,

@@ -62,14 +62,16 @@ impl Timeline {
             let compaction = read(AFTER_COMPACTION)?;
             let is_sound = compaction.is_some();
             (files.deletion, files.earlier) = deletion.unwrap_or_default();
-            let (compaction, purged) = compaction.unwrap_or_default();
+            let (compaction, more) = compaction.unwrap_or_default();
             files.compaction = compaction;
-            files.purged_below = purged.first().unwrap_or(&compaction).below;
+            files.purged_below = more.first().unwrap_or(&compaction).below;
+            files.cleaned_to = more.get(1).map_or(Offset::ZERO, |bound| bound.below);
             let mut memory = self.memory.lock();
             memory.deletion = files.deletion;
             memory.compaction = files.compaction;
             memory.earlier = files.earlier.clone();
             memory.purged_below = files.purged_below;
+            memory.cleaned_to = files.cleaned_to;
             memory.shrunk_to = files.compaction.below.min(files.compaction.cut);
             memory.tick(files.deletion.max(files.compaction).time_ms.unwrap_or(0));
             Ok(is_sound)
@@ -82,6 +84,17 @@ impl Timeline {
 
     pub(in crate::log) fn purged_below(&self) -> Offset {
         self.memory.lock().purged_below
+    }
+
+    pub(in crate::log) fn cleaned_to(&self) -> Offset {
+        self.memory.lock().cleaned_to
+    }
+
+    /// Notes that this cluster, and not only a mirror's source, compacts the log below `offset`.
+    /// Call it before [`Timeline::note_compaction`], which stores it.
+    pub fn note_cleaned_to(&self, offset: Offset) {
+        let mut memory = self.memory.lock();
+        memory.cleaned_to = memory.cleaned_to.max(offset);
     }
 
     /// Advances the start of the window (the past states that can be rebuilt) before records are
@@ -106,17 +119,20 @@ impl Timeline {
         let deletion = memory.deletion;
         let compaction = memory.compaction;
         let purged_below = memory.purged_below;
+        let cleaned_to = memory.cleaned_to.min(compaction.below);
         let earlier = (memory.earlier != files.earlier).then(|| memory.earlier.clone());
         drop(memory);
-        if (compaction, purged_below) != (files.compaction, files.purged_below) {
-            let purged = WindowBound {
-                below: purged_below,
+        let stored = (files.compaction, files.purged_below, files.cleaned_to);
+        if (compaction, purged_below, cleaned_to) != stored {
+            let more = [purged_below, cleaned_to].map(|below| WindowBound {
+                below,
                 ..WindowBound::default()
-            };
+            });
             let path = files.path(AFTER_COMPACTION);
-            write_file_atomically(&*self.disk, &path, &encode_bounds(&compaction, &[purged]))?;
+            write_file_atomically(&*self.disk, &path, &encode_bounds(&compaction, &more))?;
             files.compaction = compaction;
             files.purged_below = purged_below;
+            files.cleaned_to = cleaned_to;
         }
         let syncs = syncs || earlier.is_some();
         if deletion != files.deletion || earlier.is_some() || (syncs && files.deletion_unsynced) {
