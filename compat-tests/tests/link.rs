@@ -893,6 +893,40 @@ fn a_gap_begins_with_the_transaction_whose_marker_it_may_have() -> Result<()> {
     soon_says(b, "cluster health -o json", "t-0 at offsets 4-5")
 }
 
+/// Pauses a link at a transaction that is open from offset 4, and removes all records of the copy.
+fn pause_and_trim_an_open_transaction(a: &str, b: &str) -> Result<BaseProducer> {
+    ottla(a, "topic create t -p 1")?;
+    let producer = transactions(a, "t")?;
+    ottla(b, &format!("link create l --from {a} --topics t"))?;
+    soon_says(b, "consume t -e", "open")?;
+    ottla(b, "link pause l; topic trim t --before 5 --yes")?;
+    Ok(producer)
+}
+
+#[test]
+fn a_gap_begins_with_an_open_transaction_below_the_log_start_offset() -> Result<()> {
+    let (source, copy) = (Broker::start_ours(quick)?, Broker::start_ours(quick)?);
+    let (a, b) = (source.bootstrap(), copy.bootstrap());
+    let producer = pause_and_trim_an_open_transaction(a, b)?;
+    producer.commit_transaction(TIMEOUT)?;
+    soon_says(a, "consume t -e --read-committed", "open")?;
+    ottla(a, "produce t later; topic trim t --before 6 --yes")?;
+    ottla(b, "link resume l")?;
+    soon_says(b, "consume t -e --read-committed", "later")?;
+    assert_eq!(gaps(b, "l")?, ["t 4..6"]);
+    Ok(())
+}
+
+#[test]
+fn a_promotion_names_an_open_transaction_below_the_log_start_offset() -> Result<()> {
+    let (source, copy) = (Broker::start_ours(quick)?, Broker::start_ours(quick)?);
+    let (a, b) = (source.bootstrap(), copy.bootstrap());
+    let _producer = pause_and_trim_an_open_transaction(a, b)?;
+    let lacking = json(b, "link promote l --now")?;
+    assert_eq!(lacking[0]["from_offset"], 4, "{lacking}");
+    Ok(())
+}
+
 #[test]
 fn a_promotion_names_what_was_left_out_or_missed_long_before() -> Result<()> {
     let folder = tempfile::tempdir()?;

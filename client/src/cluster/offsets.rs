@@ -119,6 +119,30 @@ impl Cluster {
         self.list_offsets(leaders, &asked.collect())
     }
 
+    /// Returns the first offset of each partition's oldest open transaction. Unlike the last stable
+    /// offset, it may be below the log start offset. Partitions that return an error are omitted.
+    pub fn first_open_offsets(&mut self, leaders: &Leaders) -> Outcome<BTreeMap<At, Option<i64>>> {
+        let mut found = BTreeMap::new();
+        for (leader, asked) in by_leader(leaders, leaders.keys().map(|at| (at, ()))) {
+            let topics = by_topic(asked, |index, ()| index).map(|(name, indexes)| {
+                api::describe_producers_request::TopicRequest::default()
+                    .with_name(name)
+                    .with_partition_indexes(indexes)
+            });
+            let request = api::DescribeProducersRequest::default().with_topics(topics.collect());
+            let response = self.on_broker(leader, i16::MAX, |_version| request)?;
+            for topic in &response.topics {
+                for partition in topic.partitions.iter().filter(|p| p.error_code == 0) {
+                    let at = (topic.name.0.to_string(), partition.partition_index);
+                    let producers = partition.active_producers.iter();
+                    let offsets = producers.map(|one| one.current_txn_start_offset);
+                    found.insert(at, offsets.filter(|offset| *offset >= 0).min());
+                }
+            }
+        }
+        Ok(found)
+    }
+
     /// Asks a partition's leader where the records of `epoch` and all earlier epochs end.
     pub fn end_of_epoch(&mut self, leader: i32, at: &At, epoch: LeaderEpoch) -> Outcome<Epochs> {
         let (name, index) = at;

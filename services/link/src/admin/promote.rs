@@ -117,7 +117,16 @@ fn last_stable_offsets(here: &mut Cluster, partitions: &[Progress]) -> BTreeMap<
     loop {
         let leaders = here.leaders(&topics).unwrap_or_default();
         let offsets = here.list_offsets_at(&leaders, &left, LATEST);
-        found.extend(offsets.unwrap_or_default());
+        let offsets = offsets.unwrap_or_default();
+        let mut answered = leaders;
+        answered.retain(|at, _| offsets.contains_key(at));
+        // A last stable offset does not show a transaction's records below the log start offset.
+        // Only a user who may read the topic learns about those.
+        let open = here.first_open_offsets(&answered).unwrap_or_default();
+        for (at, stable) in offsets {
+            let first = open.get(&at).copied().flatten();
+            found.insert(at, first.map_or(stable, |first| first.min(stable)));
+        }
         left.retain(|at| !found.contains_key(at));
         if left.is_empty() || !backoff.wait() {
             break;

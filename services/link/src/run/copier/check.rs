@@ -397,15 +397,24 @@ impl Copier {
     /// Extends a gap back to the first record of the copy's open transactions. Their markers may
     /// be in the gap, so the copy may never show them although they were committed.
     fn with_open_transactions(&mut self, at: &At, mut gap: Gap) -> Outcome<Gap> {
-        let end = self.states[at].end;
-        if end > 0 {
-            let ours = last_before(&mut self.here, self.run.node.id(), at, end)?;
-            if (0..gap.offsets.start).contains(&ours.last_stable_offset) {
-                gap.offsets.start = ours.last_stable_offset;
-                gap.is_merged = true;
-            }
+        if let Some(first) = self.first_open_offset(at)?
+            && first < gap.offsets.start
+        {
+            gap.offsets.start = first;
+            gap.is_merged = true;
         }
         Ok(gap)
+    }
+
+    /// Returns where the copy's oldest open transaction begins. Retention may have removed its
+    /// records from the log, but the copy's archive still has them.
+    fn first_open_offset(&mut self, at: &At) -> Outcome<Option<i64>> {
+        let leaders = all_on(self.run.node.id(), [at]);
+        let first = self.here.first_open_offsets(&leaders)?.remove(at);
+        first.ok_or_else(|| {
+            let (topic, index) = at;
+            stored::timed_out(format!("{topic}-{index} currently lists no producers"))
+        })
     }
 
     /// Checks whether the source has removed a tombstone or a transaction marker that the copy
@@ -464,9 +473,7 @@ impl Copier {
         let why = format!("from offset {from} on: {why}");
         // If a transaction is open and its abort marker was lost, the producer's next commit marker
         // would commit it.
-        if is_sure
-            && last_before(&mut self.here, self.run.node.id(), at, from)?.last_stable_offset < from
-        {
+        if is_sure && self.first_open_offset(at)?.is_some() {
             let cause = format!(
                 "partition {} may lack a transaction's marker {why}; delete the topic here to \
                  have it copied again",
