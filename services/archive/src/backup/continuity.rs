@@ -41,7 +41,8 @@ impl Goal {
         let last = last.partition_offsets();
         let now = self.manifest.partition_offsets();
         let before = |task: &Task| last.get(&task.of()).copied().unwrap_or_default();
-        let has_new_epoch = |task: &Task| before(task).leader_epoch != now[&task.of()].leader_epoch;
+        let elected = self.with_new_epoch(&last);
+        let has_new_epoch = |task: &Task| elected.contains(&task.of());
         let starts_earlier = |task: &Task| now[&task.of()].start < before(task).start;
         let mut tasks = self.tasks.clone();
         tasks.retain(|task| checks_all || has_new_epoch(task) || starts_earlier(task));
@@ -110,6 +111,25 @@ impl Goal {
             }
         }
         Ok(())
+    }
+
+    /// Returns the partitions whose bounds may be of another epoch than their last backup.
+    fn with_new_epoch(
+        &self,
+        last: &BTreeMap<(TopicId, i32), PartitionOffsets>,
+    ) -> BTreeSet<(TopicId, i32)> {
+        let mut all = self.manifest.partition_offsets();
+        all.retain(|of, now| {
+            let before = last.get(of).and_then(|before| before.leader_epoch);
+            before != now.leader_epoch || before != self.latest_epoch(*of, *now)
+        });
+        all.into_keys().collect()
+    }
+
+    /// Returns the latest epoch in which the bounds may have been read. An epoch that was read
+    /// before them does not rule out an election.
+    fn latest_epoch(&self, of: (TopicId, i32), now: PartitionOffsets) -> Option<i32> {
+        now.leader_epoch.max(self.end_epochs.get(&of).copied())
     }
 
     /// Returns the offsets of the last backup at which the log may have had other records, and has
@@ -230,7 +250,7 @@ impl Goal {
 
     fn evidence(&self, task: &Task, copy: &Position, now: PartitionOffsets) -> Evidence {
         Evidence {
-            leader_epoch: now.leader_epoch.map(LeaderEpoch),
+            leader_epoch: self.latest_epoch(task.of(), now).map(LeaderEpoch),
             // Only a replica that is newer than a compaction has wrong epochs there. To distrust
             // them all would copy a compacted log again after most elections.
             compacted_to: Offset::ZERO,
@@ -348,4 +368,58 @@ fn is_hole(catalog: &Catalog, task: &Task, generation: u32, offset: Offset) -> O
     let names = catalog.names(task.of(), Some((generation, offset.0)))?;
     let mut objects = names.iter().filter(|name| name.kind != Kind::Removed);
     Ok(!objects.any(|name| name.offsets.contains(&offset.0)))
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_state::query::Bounds;
+
+    use super::*;
+    use crate::backup::goal::marks;
+    use crate::format::Topic;
+
+    #[test]
+    fn an_election_while_the_bounds_are_read_puts_the_last_backup_in_doubt() {
+        let task = Task {
+            topic: "t".to_owned(),
+            topic_id: TopicId::default(),
+            partition: 0,
+            replica: None,
+            end: 30,
+        };
+        let before = PartitionOffsets {
+            start: 5,
+            end: 10,
+            leader_epoch: Some(0),
+            ..PartitionOffsets::default()
+        };
+        let last = BTreeMap::from([(task.of(), before)]);
+        // The metadata had epoch 0 before the bounds were read, and `end_epoch` after that.
+        for (last_epoch, end_epoch, doubt_from) in [(0, 0, 10), (2, 2, 5), (2, 0, 5), (0, 2, 5)] {
+            let bounds = Bounds {
+                log_start: 20,
+                high_watermark: 30,
+                log_end: 30,
+                last_epoch: Some(LeaderEpoch(last_epoch)),
+                ..Bounds::default()
+            };
+            let now = marks(&bounds, Some(0));
+            assert_eq!(now.leader_epoch, Some(last_epoch));
+            let mut goal = Goal::default();
+            goal.bounds.insert(task.of(), bounds);
+            goal.end_epochs.insert(task.of(), end_epoch);
+            goal.manifest.topics.push(Topic {
+                id: task.topic_id,
+                name: task.topic.clone(),
+                since_ms: 0,
+                until_ms: 0,
+                partitions: vec![now],
+            });
+            let is_checked = goal.with_new_epoch(&last).contains(&task.of());
+            assert_eq!(is_checked, doubt_from < before.end);
+            let copy = position(before);
+            let found = check(&copy, &goal.evidence(&task, &copy, now));
+            assert_eq!(found, Continuity::Gap(Offset(doubt_from)..Offset(20)));
+        }
+    }
 }

@@ -283,7 +283,8 @@ pub(super) fn leader_epochs(topics: &[MetadataResponseTopic]) -> BTreeMap<(Topic
     epochs
 }
 
-fn marks(bounds: &Bounds, leader_epoch: Option<i32>) -> PartitionOffsets {
+/// `earlier_epoch` was read before the bounds, which may be those of a later leader.
+pub(super) fn marks(bounds: &Bounds, earlier_epoch: Option<i32>) -> PartitionOffsets {
     let end = bounds.high_watermark.max(bounds.log_start);
     let at_the_latest = WindowBound {
         below: Offset(bounds.log_start),
@@ -295,7 +296,7 @@ fn marks(bounds: &Bounds, leader_epoch: Option<i32>) -> PartitionOffsets {
         end,
         last_stable: bounds.last_stable,
         generation: 0,
-        leader_epoch,
+        leader_epoch: earlier_epoch.max(bounds.last_epoch.map(|epoch| epoch.0)),
         marker_skew_ms: bounds.marker_skew_ms,
         deletion: if bounds.log_start > 0 {
             at_the_latest
