@@ -11,6 +11,7 @@ use ottla_client::cluster::{Access, ClientOptions, Cluster, str_bytes, topic_nam
 use ottla_client::configuration::{Resource, change};
 use ottla_client::error::{Outcome, Reason};
 use ottla_client::mirror::{BatchRange, Limits, MIRROR_OF};
+use ottla_protocol::continuity::{self, Continuity, Evidence, Position};
 use ottla_protocol::messages as api;
 use ottla_protocol::{BatchBuilder, LeaderEpoch, Offset, ProducerId};
 use ottla_storage::log::{AppendTimeMetadata, Marker, Span};
@@ -291,6 +292,36 @@ fn a_mirror_keeps_offsets_and_bytes_and_its_release_frees_the_producer_ids() {
     );
     first.cluster.release("first").unwrap();
     assert_eq!([6, 4].map(|id| first.produce(id).unwrap()), [21, 15]);
+}
+
+#[test]
+fn an_epoch_that_ends_at_a_newer_log_start_offset_does_not_rule_out_a_truncation() {
+    let data = tempfile::tempdir().unwrap();
+    let broker = Broker::start(data.path());
+    let mut topic = Topic::mirror(&broker.address, "t", FOR_EVER);
+    topic.write(start_at(0, 101));
+    topic.write(batch_range(101, 103, &[batch(101, 2, 0)]));
+    let leader = topic.leader();
+    let mut check = |end: i64| {
+        let copy = Position {
+            end: Offset(end),
+            checked_in: Some(LeaderEpoch(0)),
+            ..Position::default()
+        };
+        let epochs = topic.cluster.end_of_epoch(leader, &topic.at, &copy);
+        // These bounds were read before the last removal.
+        let log = Evidence {
+            start: Offset(100),
+            high_watermark: Offset(103),
+            end: Offset(103),
+            epochs: epochs.unwrap(),
+            ..Evidence::default()
+        };
+        continuity::check(&copy, &log)
+    };
+    assert_eq!(check(97), Continuity::Gap(Offset(0)..Offset(100)));
+    assert_eq!(check(101), Continuity::Unknown);
+    assert_eq!(check(102), Continuity::Diverged { at: Offset(101) });
 }
 
 #[test]

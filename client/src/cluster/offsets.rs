@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_protocol::batch::RecordBatchView;
-use ottla_protocol::continuity::Epochs;
+use ottla_protocol::continuity::{Epochs, Position};
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -16,7 +16,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::{Cluster, accepted, topic_name};
 use crate::cluster::name_of;
-use crate::error::Outcome;
+use crate::error::{Error, Outcome};
 
 pub const EARLIEST: i64 = -2;
 pub const LATEST: i64 = -1;
@@ -143,8 +143,12 @@ impl Cluster {
         Ok(found)
     }
 
-    /// Asks a partition's leader where the records of `epoch` and all earlier epochs end.
-    pub fn end_of_epoch(&mut self, leader: i32, at: &At, epoch: LeaderEpoch) -> Outcome<Epochs> {
+    /// Asks a partition's leader where the records of a copy's epoch and all earlier epochs end.
+    /// The result may be combined with a log start offset that was read before it.
+    pub fn end_of_epoch(&mut self, leader: i32, at: &At, copy: &Position) -> Outcome<Epochs> {
+        let Some(epoch) = copy.epoch() else {
+            return Ok(Epochs::Unknown);
+        };
         let (name, index) = at;
         let partition = OffsetForLeaderPartition::default()
             .with_partition(*index)
@@ -163,6 +167,18 @@ impl Cluster {
         };
         let doing = format!("reading the leader epochs of {name}-{index}");
         accepted(&doing, answer.error_code, None)?;
+        // An epoch whose records are gone seems to end at the log start offset. That offset may
+        // have passed the one that the caller knows, so it is read after the answer.
+        if answer.end_offset >= copy.end.0 {
+            let leaders: Leaders = [(at.clone(), leader)].into();
+            let starts = self.list_offsets_at(&leaders, &[at.clone()].into(), EARLIEST)?;
+            let Some(&start) = starts.get(at) else {
+                return Err(Error::leader_not_available(&doing));
+            };
+            if answer.end_offset <= start {
+                return Ok(Epochs::Unknown);
+            }
+        }
         Ok(match answer.end_offset {
             ..0 => Epochs::Unknown,
             end => Epochs::EndOf {

@@ -13,7 +13,7 @@ use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::EARLIEST;
 use ottla_client::error::{Outcome, Reason};
 use ottla_client::retry::Backoff;
-use ottla_protocol::continuity::{Continuity, Epochs, Evidence, Position, check};
+use ottla_protocol::continuity::{Continuity, Evidence, Position, check};
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 
 use super::goal::leader_epochs;
@@ -172,9 +172,9 @@ impl Goal {
             Continuity::Diverged { .. } => log.start < copy.end,
             Continuity::Gap(_) | Continuity::Unknown => copy.start < copy.end,
         };
-        if let Some(epoch) = copy.epoch().filter(|_| needs_epochs) {
+        if needs_epochs && copy.epoch().is_some() {
             let leader = leader_of(cluster, task)?;
-            log.epochs = cluster.end_of_epoch(leader, &task.at(), epoch)?;
+            log.epochs = cluster.end_of_epoch(leader, &task.at(), copy)?;
         }
         Ok(check(copy, &log))
     }
@@ -317,10 +317,7 @@ fn leader_of(cluster: &mut Cluster, task: &Task) -> Outcome<i32> {
 /// too short, so the log's own end is not needed.
 fn ask_leader(cluster: &mut Cluster, task: &Task, copy: &Position) -> Outcome<Evidence> {
     let leader = leader_of(cluster, task)?;
-    let epochs = match copy.epoch() {
-        Some(epoch) => cluster.end_of_epoch(leader, &task.at(), epoch)?,
-        None => Epochs::Unknown,
-    };
+    let epochs = cluster.end_of_epoch(leader, &task.at(), copy)?;
     let leaders = [(task.at(), leader)].into();
     let starts = cluster.list_offsets_at(&leaders, &[task.at()].into(), EARLIEST)?;
     let start = starts.get(&task.at()).copied();

@@ -329,8 +329,8 @@ impl Copier {
         if is_open(&log) && self.compare_newest(at, log.start.0..end)? == Comparison::Different {
             log.last_batch = Comparison::Different;
         }
-        if let Some(epoch) = copy.epoch().filter(|_| is_open(&log)) {
-            log.epochs = self.source.end_of_epoch(self.broker, at, epoch)?;
+        if is_open(&log) {
+            log.epochs = self.source.end_of_epoch(self.broker, at, &copy)?;
             // The copy may have got records in a later epoch than the saved one.
             let answer = continuity::check(&copy, &log);
             if saved.is_some() && matches!(answer, Continuity::Diverged { .. }) {
