@@ -47,7 +47,8 @@ pub(crate) struct Record {
 pub(crate) struct Ledger {
     records: BTreeMap<i64, Record>,
     ids_by_key: BTreeMap<String, Vec<i64>>,
-    last_acknowledged_ms: BTreeMap<Place, i64>,
+    /// After a forced failover, both clusters may acknowledge records of one partition.
+    last_acknowledged_ms: BTreeMap<(Side, Place), i64>,
     /// The lowest offset at which a partition may have had more than one history in a cluster.
     doubtful_from: BTreeMap<(Side, Place), i64>,
 }
@@ -93,7 +94,8 @@ impl Ledger {
                 record.outcome = Outcome::Committed;
                 record.settled_ms = Some(now_ms);
             }
-            self.last_acknowledged_ms.insert(record.place, now_ms);
+            let log = (record.origin.side, record.place);
+            self.last_acknowledged_ms.insert(log, now_ms);
         }
     }
 
@@ -120,9 +122,10 @@ impl Ledger {
         let lowest = self.doubtful_from.entry((side, place)).or_insert(from);
         let from = from.min(*lowest);
         *lowest = from;
-        let last_ms = self.last_acknowledged_ms.get(&place).copied().unwrap_or(0);
         for record in self.records.values_mut() {
             if record.place == place && record.offset.is_none_or(|offset| offset >= from) {
+                let log = (record.origin.side, place);
+                let last_ms = self.last_acknowledged_ms.get(&log).copied().unwrap_or(0);
                 record.voided_after_ms.get_or_insert(last_ms);
             }
         }

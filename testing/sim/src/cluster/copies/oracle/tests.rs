@@ -132,6 +132,18 @@ fn an_unclean_event_reaches_back_only_to_those_of_its_own_cluster() {
 }
 
 #[test]
+fn only_an_acknowledgement_of_its_own_cluster_shows_that_a_log_still_had_a_record() {
+    for (side, expected_ms) in [(Side::East, 3_000), (Side::West, 2_000)] {
+        let (mut oracle, rows) = three_records();
+        let row = send(&mut oracle, Origin { side, ..PLAIN }, 3);
+        oracle.ledger.acknowledge(&[row.id], 3, row.id);
+        oracle.ledger.void(Side::East, PLACE, 0);
+        let record = oracle.ledger.get(rows[0].id).unwrap();
+        assert_eq!(record.voided_after_ms, Some(expected_ms));
+    }
+}
+
+#[test]
 fn a_backup_has_exactly_the_records_of_its_time_even_if_they_are_voided_later() {
     let (mut oracle, rows) = three_records();
     oracle.ledger.void(Side::East, PLACE, 0);
