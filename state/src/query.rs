@@ -311,7 +311,8 @@ pub struct Bounds {
     /// from its source.
     #[serde(default)]
     pub cleaned_to: i64,
-    /// For a mirror: the source's log start offset when its link began to copy it.
+    /// For a mirror, also a promoted one: the source's log start offset when its link began to copy
+    /// it.
     #[serde(default)]
     pub first_due: Option<i64>,
     /// If the brokers archive the topic: the first offset that this replica keeps for them.

@@ -31,7 +31,8 @@ pub trait Runner: Send + Sync {
     /// For a mirror partition, the time up to which the source topic is known to have had no
     /// partitions that the mirror lacks.
     fn counted_ms(&self, topic: &str, partition: i32) -> Option<i64>;
-    /// For a mirror partition, the source's log start offset when the link began to copy it.
+    /// For a mirror partition, also a promoted one, the source's log start offset when the link
+    /// began to copy it.
     fn first_due(&self, topic: &str, partition: i32) -> Option<i64>;
     /// What links have missed of a partition, also of one that is no longer a mirror.
     fn gaps(&self, topic: TopicId, partition: i32) -> Vec<LinkGap>;

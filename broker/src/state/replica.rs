@@ -132,7 +132,9 @@ impl Replica for Hosted<'_> {
             .map_err(refusal)?;
         let kept = self.partition.kept(history.now_ms).map_err(refusal)?;
         let is_mirror = marks.leader_epoch.is_of_mirror();
-        let links = self.states.links.as_ref().filter(|_| is_mirror);
+        let has_been_mirror = marks.leader_epoch >= LeaderEpoch::FIRST_OF_MIRROR;
+        let past_links = self.states.links.as_ref().filter(|_| has_been_mirror);
+        let links = past_links.filter(|_| is_mirror);
         let config = self.partition.config();
         let epoch_before_start = self.partition.epoch_before(marks.log_start_offset);
         let last_epoch = self.partition.epoch_at(Offset(marks.high_watermark.0 - 1));
@@ -171,7 +173,7 @@ impl Replica for Hosted<'_> {
             last_epoch: Some(last_epoch.map_err(refusal)?),
             cleaned_to: history.cleaned_to.0,
             held_from: guards.archive.map(|offset| offset.0),
-            first_due: links
+            first_due: past_links
                 .and_then(|links| links.first_due(&self.partition.topic, self.partition.index)),
         })
     }

@@ -246,6 +246,15 @@ fn a_mirror_has_missed_what_it_compacts_itself_and_not_what_its_source_has() -> 
 
 #[test]
 fn the_first_records_of_a_mirror_are_due_from_where_its_link_began() -> Result<()> {
+    miss_the_first_records_of_a_mirror(false)
+}
+
+#[test]
+fn the_first_records_of_a_mirror_stay_due_after_its_promotion() -> Result<()> {
+    miss_the_first_records_of_a_mirror(true)
+}
+
+fn miss_the_first_records_of_a_mirror(is_promoted: bool) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let [mount, away] = ["mount", "away"].map(|name| folder.path().join(name));
     let source = Broker::start_ours(|it| it)?;
@@ -272,6 +281,9 @@ fn the_first_records_of_a_mirror_are_due_from_where_its_link_began() -> Result<(
     ottla(&format!("topic trim t --before 4 --yes -b {a}"))?;
     ottla(&format!("link resume l -b {b}"))?;
     has_offsets((4, 5))?;
+    if is_promoted {
+        ottla(&format!("link promote l -b {b}"))?;
+    }
     std::fs::rename(&away, &mount)?;
     let words = ["archive_missed_records", "t-0 at offsets 1-3"];
     soon(b, "cluster health", 8, &words).map(drop)

@@ -14,7 +14,7 @@ use ottla_config::memory::Budget;
 use ottla_controller::MetadataImage;
 use ottla_controller::image::TopicImage;
 use ottla_controller::record::ConfigResource;
-use ottla_link::definition::{BEGAN_PREFIX, Keys, Link, link_of};
+use ottla_link::definition::{BEGAN_PREFIX, CHECKED_PREFIX, Keys, Link, link_of};
 use ottla_link::gaps;
 use ottla_link::layout::LocalTopic;
 use ottla_link::report::Progress;
@@ -190,10 +190,20 @@ impl Runner for LinkService {
 
     fn first_due(&self, topic: &str, partition: i32) -> Option<i64> {
         let image = self.local.get()?.metadata.image();
-        let mark = settings(&image, image.topics.by_name(topic)?).get(MIRROR_OF)?;
-        let keys = links::keys(&image, link_of(mark)?)?;
-        let began = keys.get(format!("{BEGAN_PREFIX}{topic}").as_str())?;
-        gaps::first_due(began, partition)
+        let local = image.topics.by_name(topic)?;
+        let began = format!("{BEGAN_PREFIX}{topic}");
+        if let Some(mark) = settings(&image, local).get(MIRROR_OF) {
+            let keys = links::keys(&image, link_of(mark)?)?;
+            return gaps::first_due(keys.get(began.as_str())?, partition);
+        }
+        // A promotion removes the mark. This key tells the link's copy from a later topic that has
+        // the same name.
+        let checked = format!("{CHECKED_PREFIX}{}.{partition}", local.id);
+        links::names(&image)
+            .filter_map(|name| links::keys(&image, name))
+            .filter(|keys| keys.contains_key(checked.as_str()))
+            .filter_map(|keys| gaps::first_due(keys.get(began.as_str())?, partition))
+            .min()
     }
 
     fn gaps(&self, topic: TopicId, partition: i32) -> Vec<LinkGap> {

@@ -21,7 +21,7 @@ pub(crate) const FOLLOWED_PREFIX: &str = "followed.";
 pub(crate) const KEPT_PREFIX: &str = "kept.";
 pub const BEGAN_PREFIX: &str = "began.";
 pub(crate) const FIRST_FETCH_PREFIX: &str = "first.";
-pub(crate) const CHECKED_PREFIX: &str = "checked.";
+pub const CHECKED_PREFIX: &str = "checked.";
 pub(crate) const TRUNCATED_PREFIX: &str = "truncated.";
 pub(crate) const LACKS_PREFIX: &str = "lacks.";
 
