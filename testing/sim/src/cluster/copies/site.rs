@@ -203,7 +203,8 @@ impl Site {
             }
             if before.is_some() && before != process {
                 let now_ms = shared.now_ms();
-                shared.oracle.lock().events.crashes_ms.push(now_ms);
+                let crash = (self.side, now_ms);
+                shared.oracle.lock().events.crashes_ms.push(crash);
             }
         }
         let applied = self.image.as_ref().map(|image| image.applied);

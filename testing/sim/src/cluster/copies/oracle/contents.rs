@@ -73,8 +73,10 @@ impl Oracle {
     /// restore cannot tell it from the records of the backup's time.
     fn may_be_untimed_in(&self, backup: &Reading, record: &Record) -> bool {
         let soon_after = record.sent_ms..=record.sent_ms + UNTIMED_MS;
+        let sides = [record.origin.side, backup.side];
         let mut crashes_ms = self.events.crashes_ms.iter();
-        record.sent_ms <= backup.ended_ms && crashes_ms.any(|ms| soon_after.contains(ms))
+        record.sent_ms <= backup.ended_ms
+            && crashes_ms.any(|(side, ms)| sides.contains(side) && soon_after.contains(ms))
     }
 
     /// Keeps a reading of a log or a backup. What it may lack is only known when the links have
@@ -87,7 +89,7 @@ impl Oracle {
     pub(crate) fn check_earlier_readings(&self) -> Verdict {
         for reading in &self.earlier_readings {
             for (record, route) in self.lacking(reading, false) {
-                if route == Route::Producer || !self.is_in_link_gap(record) {
+                if route == Route::Producer || !self.is_in_link_gap(reading.side, record) {
                     let what = format!("{reading} lacks a record: {record:?}");
                     return Err(Finding::Wrong(what));
                 }
@@ -128,7 +130,7 @@ impl Oracle {
                 CopyKind::Link => is_recorded,
                 _ => self.inherits_link_gap(reading, log, record),
             };
-            let is_other_gap = !must_report && self.is_in_link_gap(record);
+            let is_other_gap = !must_report && self.is_in_link_gap(side, record);
             if is_linked && (is_other_gap || self.has_stopped(health, CopyKind::Link, topic)) {
                 continue;
             }
@@ -220,6 +222,19 @@ impl Oracle {
             && reported.end.min(doubtful_from) < needed.end
     }
 
+    /// Whether the west never had a record of the east, because it has given that offset or a lower
+    /// one to a record of its own.
+    fn is_only_in_east(&self, record: &Record) -> bool {
+        let is_in_its_place = |other: &Record| {
+            other.place == record.place
+                && other.origin.side == Side::West
+                && other.offset.is_some()
+                && other.offset <= record.offset
+        };
+        !self.events.is_unclean_anywhere(record.place.0)
+            && self.ledger.records().any(is_in_its_place)
+    }
+
     fn is_due(&self, reading: &Reading, record: &Record, route: Route, is_final: bool) -> bool {
         let offset = record.offset.unwrap_or(i64::MAX);
         let partition = record.place.1;
@@ -257,6 +272,11 @@ impl Oracle {
             Content::Archive => {
                 let kept_from_ms = self.events.kept_from_ms(reading.side, reading.ended_ms);
                 kept_from_ms.map_or(i64::MIN, |ms| ms + BACKUP_DELAY_MS)
+            }
+            // A set-aside topic keeps everything. Only a record that the west got may expire there.
+            Content::SetAside if self.is_only_in_east(record) => {
+                let failback = self.events.failback_ms.as_ref();
+                failback.map_or(reading.ended_ms, |ms| ms.end.min(reading.ended_ms))
             }
             _ => reading.ended_ms,
         };
@@ -307,9 +327,12 @@ impl Oracle {
             && losses.any(|it| it.side == side && it.copy == CopyKind::Link && is_in(record, it))
     }
 
-    /// After a failback, the east also lacks what the west has missed.
-    fn is_in_link_gap(&self, record: &Record) -> bool {
-        let mut losses = self.recorded_losses.iter();
+    /// After a failback, the east also lacks those of its own records that the west has missed.
+    fn is_in_link_gap(&self, side: Side, record: &Record) -> bool {
+        let is_on_route = |loss: &&Loss| {
+            loss.side == side || (loss.side == Side::West && record.origin.side == Side::East)
+        };
+        let mut losses = self.recorded_losses.iter().filter(is_on_route);
         losses.any(|loss| loss.copy == CopyKind::Link && is_in(record, loss))
     }
 }

@@ -20,8 +20,8 @@ pub(crate) struct Events {
     pub(crate) trims: Vec<Trim>,
     /// The clusters in which a disk has been low on space.
     pub(crate) low_disks: BTreeSet<Side>,
-    /// The times at which the process of a broker has ended.
-    pub(crate) crashes_ms: Vec<i64>,
+    /// The times at which the process of a broker has ended, each with its cluster.
+    pub(crate) crashes_ms: Vec<(Side, i64)>,
     /// The topics that have had an unsafe election or a recovery of their quorum.
     pub(crate) unclean: BTreeSet<(Side, String)>,
     /// The log start offsets at which a replica that a move had added has led a partition, without

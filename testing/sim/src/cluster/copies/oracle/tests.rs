@@ -162,18 +162,19 @@ fn a_backup_has_exactly_the_records_of_its_time_even_if_they_are_voided_later() 
 
 #[test]
 fn a_backup_has_a_later_record_only_if_it_was_sent_during_the_backup_and_just_before_a_crash() {
-    let check = |ended_ms, crash_ms| {
+    let check = |ended_ms, side, crash_ms| {
         let (mut oracle, rows) = three_records();
-        oracle.events.crashes_ms.push(crash_ms);
+        oracle.events.crashes_ms.push((side, crash_ms));
         oracle.check_rows(&Reading {
             began_ms: 1_500,
             ended_ms,
             ..reading(Content::Backup, &rows)
         })
     };
-    assert_eq!(check(2_100, 2_500), Ok(()));
+    assert_eq!(check(2_100, Side::East, 2_500), Ok(()));
+    assert_finds(check(2_100, Side::West, 2_500), "after its time");
     for (ended_ms, crash_ms) in [(1_900, 2_500), (2_100, 1_900), (2_100, 4_100)] {
-        assert_finds(check(ended_ms, crash_ms), "after its time");
+        assert_finds(check(ended_ms, Side::East, crash_ms), "after its time");
     }
 }
 
@@ -284,6 +285,45 @@ fn a_promotion_must_name_the_first_record_of_a_transaction_that_it_aborts() {
     assert_finds(check(4..4, &rows), "saying so");
     assert_eq!(check(3..4, &rows), Ok(0));
     assert_finds(check(2..4, &rows[..2]), "saying so");
+}
+
+#[test]
+fn a_gap_of_the_failback_excuses_nothing_in_the_west() {
+    let (mut oracle, rows) = three_records();
+    oracle.topics[0].retention_ms = None;
+    let mut log = reading(Content::Log, &rows[1..]);
+    log.side = Side::West;
+    oracle.keep_for_later(log);
+    let gap = |side| Loss {
+        side,
+        copy: CopyKind::Link,
+        ..loss_of_first_record()
+    };
+    oracle.note_loss(gap(Side::East));
+    assert_finds(oracle.check_earlier_readings(), "lacks a record");
+    oracle.note_loss(gap(Side::West));
+    assert_eq!(oracle.check_earlier_readings(), Ok(()));
+}
+
+#[test]
+fn a_record_that_the_west_never_had_must_be_set_aside_unless_it_expires_before_the_failback() {
+    let (mut oracle, rows) = three_records();
+    oracle.events.left_behind.insert(PLACE, 2..2);
+    let origin = Origin {
+        side: Side::West,
+        ..PLAIN
+    };
+    let row = send(&mut oracle, origin, 2);
+    oracle.ledger.acknowledge(&[row.id], 2, row.id);
+    let promoted = reading(Content::Log, &[]);
+    let health = Health::new(Side::East, Vec::new());
+    let mut check = |end_ms, rows: &[Row]| {
+        oracle.events.failback_ms = Some(2_100..end_ms);
+        oracle.check_complete(&reading(Content::SetAside, rows), &promoted, &health)
+    };
+    assert_finds(check(2_500, &[]), "saying so");
+    assert_eq!(check(2_500, &rows[2..]), Ok(0));
+    assert_eq!(check(3_000, &[]), Ok(0));
 }
 
 #[test]
