@@ -17,8 +17,10 @@
 //! - An archive keeps the deleted keys and all objects of a compacted topic. Here that is no leak.
 //! - The last records of a purged topic may be missed without a report. Here only the final cleanup
 //!   purges.
-//! - So may the first records of a mirror that is promoted before its first backup; see
-//!   [`restrict`].
+//! - So may the first records of a mirror whose link is deleted before its first backup. Here only
+//!   the final cleanup deletes a link that has copied records.
+//! - A link does not report the gaps of the link that has filled its source. Here the west's gaps
+//!   excuse the east after a failback, and no third cluster runs.
 //!
 //! The oracle could not tell which records are due in these cases:
 //!
@@ -46,8 +48,6 @@ pub(super) fn restrict(scenario: &mut Scenario) {
     if scenario.failover.is_some() {
         scenario.has_deletions = false;
         scenario.pauses_tables = false;
-        // A promoted mirror does not know where its link began.
-        scenario.has_early_faults = false;
         // A planned failover holds the producers too.
         if let Some(overthrow) = &mut scenario.overthrow {
             overthrow.follows_trim = false;
