@@ -185,12 +185,13 @@ impl CheckpointWork {
         for file in &self.idle_producers {
             file.write((disk, dir), (disk, dir))?;
         }
+        // Write the epochs first, so that a snapshot implies those of the records below it.
+        if let Some(epochs) = &self.epochs {
+            write_file_atomically(disk, &format!("{dir}/{LEADER_EPOCHS}"), epochs.as_bytes())?;
+        }
         for (offset, bytes) in &self.snapshots {
             let path = path(dir, *offset, SegmentFile::ProducerSnapshot);
             write_file_in_place(disk, &path, bytes)?;
-        }
-        if let Some(epochs) = &self.epochs {
-            write_file_atomically(disk, &format!("{dir}/{LEADER_EPOCHS}"), epochs.as_bytes())?;
         }
         // Ignore a failure, because recovery does not need the append times.
         let _ = self.timeline.sync();

@@ -113,18 +113,18 @@ impl Log {
                 false => open.recovery_point.min(promised),
             }
         };
-        let epochs_known = self.load_epochs(match self.config.has_tier {
+        let saved_epochs = self.load_epochs(match self.config.has_tier {
             // The epochs of the records in the tier cannot be rebuilt from the segments.
             true => trusted.max(self.segments_start()),
             false => trusted,
         })?;
-        report.epochs_rebuilt = !epochs_known && !self.segments.is_empty();
+        report.epochs_rebuilt = saved_epochs.is_none() && !self.segments.is_empty();
         let mut walk = self.plan_walk(trusted, snapshot, report)?;
         walk.connected = connected;
         walk.promised = open.recovery_point;
         walk.gaps_to = gaps_to;
         self.walk_segments(&mut walk)?;
-        self.finish_recovery(open, walk)
+        self.finish_recovery(open, walk, saved_epochs)
     }
 
     /// Whether the first segment can be the start of the log. If it starts above everything that
@@ -162,9 +162,9 @@ impl Log {
         Ok(None)
     }
 
-    /// Loads the leader epochs that start below the trusted offset. Returns false if the file is
-    /// missing or invalid.
-    fn load_epochs(&mut self, trusted: Offset) -> Result<bool, LogError> {
+    /// Loads the leader epochs that start below the trusted offset. Returns all epochs in the file,
+    /// or `None` if it is missing or invalid.
+    fn load_epochs(&mut self, trusted: Offset) -> Result<Option<EpochHistory>, LogError> {
         let path = format!("{}/{LEADER_EPOCHS}", self.dir);
         let bytes = match read_file(&*self.disk, &path, EPOCH_FILE_BYTES_MAX) {
             // The file may be valid, so do not discard it.
@@ -173,14 +173,14 @@ impl Log {
         };
         let known = bytes.and_then(|bytes| parse_leader_epochs(&bytes).ok());
         match known.and_then(EpochHistory::from_entries) {
-            Some(mut epochs) => {
-                self.epochs_version = u64::from(epochs.truncate_from_end(trusted));
-                self.epochs = epochs;
-                Ok(true)
+            Some(epochs) => {
+                self.epochs = epochs.clone();
+                self.epochs_version = u64::from(self.epochs.truncate_from_end(trusted));
+                Ok(Some(epochs))
             }
             None => {
                 self.epochs_version = 1;
-                Ok(false)
+                Ok(None)
             }
         }
     }
@@ -518,7 +518,12 @@ impl Log {
         Ok(())
     }
 
-    fn finish_recovery(&mut self, open: &OpenLog, walk: Walk) -> Result<RecoveryReport, LogError> {
+    fn finish_recovery(
+        &mut self,
+        open: &OpenLog,
+        walk: Walk,
+        saved_epochs: Option<EpochHistory>,
+    ) -> Result<RecoveryReport, LogError> {
         let mut report = walk.report;
         self.damaged = !report.damage.is_empty();
         self.size_bytes = self.segments.iter().map(|s| u64::from(s.size_bytes)).sum();
@@ -539,7 +544,7 @@ impl Log {
             true => open.log_start_offset,
             false => self.local_log_start_offset,
         };
-        self.cut_recovered_epochs(start, walk.trusted);
+        self.cut_recovered_epochs(start, walk.trusted, saved_epochs);
         if !open.clean {
             // Directory entries may be visible without being durable.
             self.directory.changes = 1;
@@ -564,19 +569,27 @@ impl Log {
     }
 
     /// Limits the epochs to the records from `start` on, and keeps that of the record before it.
-    fn cut_recovered_epochs(&mut self, start: Offset, trusted: Offset) {
+    fn cut_recovered_epochs(
+        &mut self,
+        start: Offset,
+        trusted: Offset,
+        saved: Option<EpochHistory>,
+    ) {
         // After a full truncation, the file describes the former log until the next checkpoint,
         // which also writes the first snapshot.
         let is_in_file = start <= trusted && !self.snapshots.is_empty();
         let mut changed = self.epochs.truncate_from_end(self.log_end_offset);
         let has_earlier = self.delete_epochs_below(start);
         self.epochs.truncate_from_end(self.log_end_offset);
-        if is_in_file || start > self.segments_start() {
-            self.note_saved_start(start);
-        } else {
-            self.deleted_epochs.clear();
+        if !is_in_file && start <= self.segments_start() {
+            // Segments are deleted after the log's own checkpoint, which the directory's recovery
+            // point may not show yet. Its snapshot proves that the file has their epochs.
+            let is_covered = self.snapshots.last().is_some_and(|at| *at >= start);
+            self.deleted_epochs = saved.filter(|_| is_covered).unwrap_or_default();
+            self.deleted_epochs.truncate_from_end(start);
             changed |= has_earlier;
         }
+        self.note_saved_start(start);
         self.epochs_version += u64::from(changed);
     }
 

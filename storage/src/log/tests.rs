@@ -345,6 +345,39 @@ fn the_epoch_before_the_log_start_is_known_until_the_log_is_truncated() {
 }
 
 #[test]
+fn the_epoch_of_a_deleted_segment_survives_a_crash_with_an_older_recovery_point() {
+    for recovery_point in [0, 2] {
+        let disk = MemoryDisk::new();
+        let mut log = log(&disk, LogConfig::default());
+        let replica = AppendAt {
+            origin: Origin::Replica,
+            ..client(1_000)
+        };
+        for (offset, epoch) in [(0, 2), (2, 3), (4, 4)] {
+            let mut batch = batch(2, 1_000, 10);
+            batch.stamp(Offset(offset), LeaderEpoch(epoch));
+            log.append(batch, &replica).unwrap();
+            log.roll(Offset(offset + 2), 1_000).unwrap();
+        }
+        log.sync_everything().unwrap();
+        log.advance_log_start_offset(Offset(4)).unwrap();
+        assert_eq!(log.delete_segments_below_log_start().unwrap().segments, 2);
+        // The second open finds the file that the first one has checkpointed.
+        for _ in 0..2 {
+            let open = OpenLog {
+                recovery_point: Offset(recovery_point),
+                log_start_offset: Offset(4),
+                clean: false,
+                synced: false,
+            };
+            (log, _) = reopen(&disk, LogConfig::default(), open);
+            assert_eq!(log.epoch_before_start(), Some(LeaderEpoch(3)));
+            log.sync_everything().unwrap();
+        }
+    }
+}
+
+#[test]
 fn the_epochs_of_a_log_that_was_truncated_fully_say_nothing_about_its_new_start() {
     let disk = MemoryDisk::new();
     let mut log = log(&disk, LogConfig::default());
