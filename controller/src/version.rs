@@ -57,6 +57,9 @@ impl Level {
     pub const SERVICES: Level = Level(2);
     /// From this level on, the metadata has the losses of copies that an operator has acknowledged.
     pub const ACKNOWLEDGED_LOSSES: Level = Level(2);
+    /// From this level on, a follower that starts anew gets the leader epoch of the record before
+    /// the log start offset.
+    pub const INHERITED_EPOCHS: Level = Level(2);
     /// The highest level that this release supports.
     pub const NEWEST: Level = Level(2);
 

@@ -63,6 +63,9 @@ private_tags! {
     /// lacks the start of the log, it answers with its local start, and the tag has the log start
     /// offset, the leader epochs and the producer snapshot.
     TIER_BOUNDARY_TAG: i32 = 10_004 in ListOffsets, level 0;
+    /// In a partition of the response to that request: the log start offset as an int64, and the
+    /// leader epoch of the record before it as an int32.
+    EPOCH_BEFORE_START_TAG: i32 = 10_005 in ListOffsets, level 2;
 
     /// In a transaction marker: the marker's producer epoch belongs to the next transaction.
     OWN_EPOCH_TAG: i32 = 10_000 in WriteTxnMarkers, level 0;

@@ -25,7 +25,7 @@ use ottla_protocol::messages::{
     StrBytes, TopicName,
 };
 use ottla_protocol::private_tags::{
-    APPEND_TIMES_TAG, OBJECTIONS_TAG, REMOVALS_TAG, TIER_BOUNDARY_TAG,
+    APPEND_TIMES_TAG, EPOCH_BEFORE_START_TAG, OBJECTIONS_TAG, REMOVALS_TAG, TIER_BOUNDARY_TAG,
 };
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 use ottla_storage::log::{AppendTimeMetadata, Removals};
@@ -460,6 +460,12 @@ impl Fetcher {
                 None => return,
             },
         };
+        let before = answer.unknown_tagged_fields.get(&EPOCH_BEFORE_START_TAG);
+        let before = before.and_then(|bytes| tier_boundary::decode_epoch_before(bytes));
+        let restarted = restarted.and_then(|()| match before {
+            Some((start, before)) => partition.inherit_epoch_before(epoch, start, before),
+            None => Ok(()),
+        });
         match restarted {
             Ok(()) => {
                 tracing::info!(
@@ -734,6 +740,26 @@ mod tests {
         assert_eq!(partition.leader_epochs().unwrap(), boundary.epochs);
         let saved = read_offsets(&*test.disks[0], LOG_START_OFFSETS).unwrap();
         assert_eq!(Vec::from_iter(saved.unwrap().into_values()), [Offset(100)]);
+    }
+
+    #[test]
+    fn a_replica_that_begins_anew_inherits_only_the_epoch_before_its_own_start() {
+        for (start, expected) in [(400, Some(LeaderEpoch(3))), (410, None)] {
+            let test = TestReplicas::with_config(&[]);
+            let (partition, mut fetcher) = following(&test, LeaderEpoch(5));
+            let before = tier_boundary::encode_epoch_before(Offset(start), LeaderEpoch(3));
+            let answer = ListOffsetsPartitionResponse::default()
+                .with_offset(400)
+                .with_unknown_tagged_field(EPOCH_BEFORE_START_TAG, before);
+            let topic = ListOffsetsTopicResponse::default().with_partitions(vec![answer]);
+            fetcher.on_log_start_response(
+                &test.replicas.fetcher_parts(),
+                (partition.topic_id, 0),
+                ListOffsetsResponse::default().with_topics(vec![topic]),
+            );
+            assert_eq!(partition.marks().unwrap().log_start_offset, Offset(400));
+            assert_eq!(partition.epoch_before(Offset(400)).unwrap(), expected);
+        }
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! The encoding of the [`TierBoundary`] that a leader sends to a follower in a tagged field of
-//! ListOffsets. The local start is the offset of the response itself.
+//! ListOffsets. The local start is the offset of the response itself. A second field has the epoch
+//! of the record before the log start, also for a log without a tier.
 
 use bytes::{Buf, BufMut, Bytes};
 use ottla_protocol::types::{LeaderEpoch, Offset};
@@ -16,6 +17,18 @@ pub fn encode(boundary: &TierBoundary) -> Bytes {
     }
     out.put_slice(&boundary.producers);
     out.into()
+}
+
+pub fn encode_epoch_before(start: Offset, epoch: LeaderEpoch) -> Bytes {
+    let mut out = Vec::new();
+    out.put_i64(start.0);
+    out.put_i32(epoch.0);
+    out.into()
+}
+
+pub(crate) fn decode_epoch_before(mut bytes: &[u8]) -> Option<(Offset, LeaderEpoch)> {
+    let start = Offset(bytes.try_get_i64().ok()?);
+    Some((start, LeaderEpoch(bytes.try_get_i32().ok()?)))
 }
 
 pub fn decode(mut bytes: &[u8], local_start: Offset) -> Option<TierBoundary> {

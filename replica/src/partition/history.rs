@@ -182,12 +182,26 @@ impl Partition {
     }
 
     /// Returns the leader epoch of the record before `start`, if that is still the log start offset
-    /// and this replica has had the record.
+    /// and this replica knows the epoch.
     pub fn epoch_before(&self, start: Offset) -> Result<Option<LeaderEpoch>, PartitionError> {
         self.with_lock_timeout(|inner, _| {
             let log = inner.log()?;
             let epoch = log.epoch_before_start();
             Ok(epoch.filter(|_| log.log_start_offset() == start))
+        })
+    }
+
+    /// Takes over the answer of [`Partition::epoch_before`] from the leader of `leader_epoch`.
+    pub(crate) fn inherit_epoch_before(
+        &self,
+        leader_epoch: LeaderEpoch,
+        start: Offset,
+        epoch: LeaderEpoch,
+    ) -> Result<(), PartitionError> {
+        self.with(|inner, _| {
+            inner.check_follows(leader_epoch)?;
+            inner.log_mut()?.inherit_epoch_before(start, epoch);
+            Ok(())
         })
     }
 

@@ -132,11 +132,20 @@ impl Log {
     }
 
     /// Returns the leader epoch of the record before the log start offset, if this replica has had
-    /// that record.
+    /// that record or has inherited its epoch.
     pub fn epoch_before_start(&self) -> Option<LeaderEpoch> {
         let last_deleted = Offset(self.log_start_offset().0 - 1);
         let epochs = self.epochs.preceded_by(&self.deleted_epochs);
         epochs.epoch_of(last_deleted)
+    }
+
+    /// Takes over the leader's [`Log::epoch_before_start`], if this log starts at `start` too. The
+    /// next checkpoint stores it.
+    pub fn inherit_epoch_before(&mut self, start: Offset, epoch: LeaderEpoch) {
+        if start == self.log_start_offset() && start > Offset::ZERO {
+            let changed = self.deleted_epochs.assign(epoch, Offset(start.0 - 1));
+            self.epochs_version += u64::from(changed);
+        }
     }
 
     pub(super) fn segments_start(&self) -> Offset {

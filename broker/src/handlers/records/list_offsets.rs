@@ -8,13 +8,14 @@ mod in_tier;
 
 use std::sync::Arc;
 
+use ottla_controller::version::Level;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ottla_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
 use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
-use ottla_protocol::private_tags::TIER_BOUNDARY_TAG;
+use ottla_protocol::private_tags::{EPOCH_BEFORE_START_TAG, TIER_BOUNDARY_TAG};
 use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_replica::metadata::TopicKey;
 use ottla_replica::partition::{Isolation, Partition, PartitionError};
@@ -210,10 +211,14 @@ fn answer_topic(
             }
             let index = asked.partition_index;
             match hosted::partition(logs, &key, hosted.as_deref(), index) {
-                Ok(partition) => boundary(&partition, asked, is_follower)
-                    .transpose()
-                    .unwrap_or_else(|| look_up(&partition, lookup, asked, isolation))
-                    .unwrap_or_else(|error| failed(asked, error.code(lookup.version))),
+                Ok(partition) => {
+                    let tags = &asked.unknown_tagged_fields;
+                    let found = match is_follower && tags.contains_key(&TIER_BOUNDARY_TAG) {
+                        true => start_for_follower(logs, &partition, lookup, asked, isolation),
+                        false => look_up(&partition, lookup, asked, isolation),
+                    };
+                    found.unwrap_or_else(|error| failed(asked, error.code(lookup.version)))
+                }
                 Err((error, _)) => failed(asked, error),
             }
         })
@@ -253,21 +258,30 @@ impl LookupError {
     }
 }
 
-/// Answers a follower that asks where to begin its log, if only the tier has the first records.
-fn boundary(
+/// Answers a follower that asks where to begin its log: at the log start offset, or at the local
+/// start if only the tier has the first records.
+fn start_for_follower(
+    logs: &Logs<'_>,
     partition: &Partition,
+    lookup: &Lookup,
     asked: &ListOffsetsPartition,
-    is_follower: bool,
-) -> Result<Option<ListOffsetsPartitionResponse>, LookupError> {
-    if !(is_follower && asked.unknown_tagged_fields.contains_key(&TIER_BOUNDARY_TAG)) {
-        return Ok(None);
-    }
-    let boundary = partition.tier_boundary(LeaderEpoch(asked.current_leader_epoch))?;
-    Ok(boundary.map(|boundary| {
-        failed(asked, ErrorCode::NONE)
+    isolation: Isolation,
+) -> Result<ListOffsetsPartitionResponse, LookupError> {
+    let mut answer = match partition.tier_boundary(LeaderEpoch(asked.current_leader_epoch))? {
+        Some(boundary) => failed(asked, ErrorCode::NONE)
             .with_offset(boundary.local_start.0)
-            .with_unknown_tagged_field(TIER_BOUNDARY_TAG, tier_boundary::encode(&boundary))
-    }))
+            .with_unknown_tagged_field(TIER_BOUNDARY_TAG, tier_boundary::encode(&boundary)),
+        None => look_up(partition, lookup, asked, isolation)?,
+    };
+    // Once it leads, the follower needs this epoch to confirm a copy that ends at the log start.
+    let start = partition.marks()?.log_start_offset;
+    if Level::of(&logs.broker.metadata.image()) >= Level::INHERITED_EPOCHS
+        && let Some(epoch) = partition.epoch_before(start)?
+    {
+        let before = tier_boundary::encode_epoch_before(start, epoch);
+        answer = answer.with_unknown_tagged_field(EPOCH_BEFORE_START_TAG, before);
+    }
+    Ok(answer)
 }
 
 /// Searches the local log, and combines the result with that of the tier.
