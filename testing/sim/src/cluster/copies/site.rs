@@ -1,7 +1,7 @@
 //! One of the two clusters: its brokers' configuration, and the watch on its metadata that tells
 //! the oracle about unclean elections.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,8 +52,6 @@ pub(super) struct Site {
     unsafe_elections: BTreeMap<(TopicId, i32), LeaderEpoch>,
     /// All replicas of a partition have been seen to have the records below this offset.
     safe_to: BTreeMap<(TopicId, i32), i64>,
-    /// The replicas that were added to existing partitions.
-    added: BTreeSet<(TopicId, i32, BrokerId)>,
 }
 
 /// The names end in `.invalid`, so no real host has them.
@@ -156,7 +154,6 @@ impl Site {
             described: BTreeMap::new(),
             unsafe_elections: BTreeMap::new(),
             safe_to: BTreeMap::new(),
-            added: BTreeSet::new(),
         }
     }
 
@@ -215,7 +212,6 @@ impl Site {
         }
         if self.world.summary.steps.is_multiple_of(SAMPLE_STEPS) {
             self.sample_replicas(shared);
-            self.sample_new_leaders(shared);
             if shared.scenario.has_deletions {
                 self.restart_for_offline_replicas();
             }
@@ -235,13 +231,6 @@ impl Site {
             }
             for (index, partition) in (0..).zip(&topic.partitions) {
                 let of = (topic.id, index);
-                let before = self.image.as_ref().and_then(|it| it.topics.by_id(topic.id));
-                let before = before.and_then(|it| it.partition(index));
-                for id in partition.replicas.iter() {
-                    if before.is_some_and(|it| !it.replicas.contains(id)) {
-                        self.added.insert((topic.id, index, *id));
-                    }
-                }
                 let isr = Vec::from_iter(partition.isr.iter().map(|id| id.0));
                 let epoch = partition.leader_epoch.0;
                 let line = format!("leader {} in epoch {epoch}, ISR {isr:?}", partition.leader);
@@ -312,34 +301,6 @@ impl Site {
                 }
             }
         }
-    }
-
-    fn sample_new_leaders(&self, shared: &Shared) {
-        for topic in shared.scenario.topics.iter() {
-            for index in 0..topic.partitions {
-                let place = (topic.name, index);
-                if let Some(start) = self.start_of_new_leader(place) {
-                    let starts = &mut shared.oracle.lock().events.starts_of_new_leaders;
-                    starts.insert((self.side, place, start));
-                }
-            }
-        }
-    }
-
-    /// Returns the log start offset of a leader that a move has added after the record before it
-    /// was removed.
-    fn start_of_new_leader(&self, place: Place) -> Option<i64> {
-        let topic_id = self.topic(place.0)?.id;
-        let leader = self.leader(place)?;
-        if !self.added.contains(&(topic_id, place.1, leader)) {
-            return None;
-        }
-        let broker = machine_of(&self.world.machines, leader)?.broker()?;
-        let hosted = broker.replicas.partitions.topic_by_id(topic_id)?;
-        let partition = hosted.partition(place.1)?;
-        let start = partition.marks().ok()?.log_start_offset;
-        let epoch = partition.epoch_before(start).ok()?;
-        epoch.is_none().then_some(start.0)
     }
 
     /// The rename for a deletion or an undelete leaves a replica offline if its disk is stalled.

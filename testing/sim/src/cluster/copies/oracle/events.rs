@@ -24,9 +24,6 @@ pub(crate) struct Events {
     pub(crate) crashes_ms: Vec<(Side, i64)>,
     /// The topics that have had an unsafe election or a recovery of their quorum.
     pub(crate) unclean: BTreeSet<(Side, String)>,
-    /// The log start offsets at which a replica that a move had added has led a partition, without
-    /// having had the record before. A log table that ends there cannot rule out a truncation.
-    pub(crate) starts_of_new_leaders: BTreeSet<(Side, Place, i64)>,
     /// The topics that were deleted for a while in the east.
     pub(crate) deleted: BTreeSet<&'static str>,
     /// The topics whose tables were turned off for a while.

@@ -6,7 +6,7 @@ use std::ops::Range;
 use serde_json::Value;
 
 use super::backups::list;
-use super::{Finding, Oracle, Reading, Side, TableKind, Verdict};
+use super::{Finding, Oracle, Reading, Side, Verdict};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CopyKind {
@@ -156,15 +156,6 @@ impl Oracle {
         }
     }
 
-    /// Whether a loss names the offsets of a log table that a new leader could not confirm.
-    fn is_unconfirmed(&self, loss: &Loss) -> bool {
-        let topic = self.find_topic(&loss.topic).unwrap_or_default();
-        let end = (loss.side, (topic.name, loss.partition), loss.offsets.end);
-        loss.copy == CopyKind::Table
-            && topic.table == Some(TableKind::Log)
-            && self.events.starts_of_new_leaders.contains(&end)
-    }
-
     /// Whether health names a copy of a topic as failing, and the run has a reason for it to stop.
     pub(crate) fn has_stopped(&self, health: &Health, copy: CopyKind, name: &str) -> bool {
         let events = &self.events;
@@ -202,7 +193,7 @@ impl Oracle {
         let side = health.side;
         let recorded = self.recorded_losses.iter().filter(|loss| loss.side == side);
         for loss in recorded.chain(health.losses()) {
-            if !self.may_report_loss(side, loss.copy, &loss.topic) && !self.is_unconfirmed(loss) {
+            if !self.may_report_loss(side, loss.copy, &loss.topic) {
                 return Err(Finding::Wrong(format!("{loss:?} has no cause")));
             }
         }
@@ -245,18 +236,10 @@ impl Oracle {
         missed: u64,
         claim: Claim,
     ) -> Verdict {
-        let may_report = |reading: &Reading| {
-            let is_its_own = |loss: &&Loss| {
-                loss.side == reading.side && loss.copy == copy && loss.topic == reading.topic
-            };
-            let mut losses = self.recorded_losses.iter().filter(is_its_own);
-            self.may_report_loss(reading.side, copy, reading.topic)
-                || losses.any(|loss| self.is_unconfirmed(loss))
-        };
         let mut all = readings.iter();
         let is_true = match claim {
             Claim::Sound => missed == 0,
-            Claim::Missed => all.any(may_report),
+            Claim::Missed => all.any(|it| self.may_report_loss(it.side, copy, it.topic)),
             Claim::Damaged => all.any(|it| self.events.is_unclean_anywhere(it.topic)),
         };
         if is_true {

@@ -346,25 +346,6 @@ fn an_old_tombstone_must_be_set_aside_only_with_an_older_record_of_its_key() {
 }
 
 #[test]
-fn a_log_table_may_doubt_its_rows_only_up_to_the_start_of_a_new_leader() {
-    let (mut oracle, rows) = three_records();
-    oracle.topics[0].table = Some(TableKind::Log);
-    oracle.note_loss(loss_of_first_record());
-    let health = health_with("tables_missed_records", &[loss_of_first_record()]);
-    let tables = [reading(Content::Table(TableKind::Log), &rows)];
-    for (start, is_cause) in [(2, false), (1, true)] {
-        let starts = &mut oracle.events.starts_of_new_leaders;
-        starts.insert((Side::East, PLACE, start));
-        assert_eq!(oracle.check_health(&health).is_ok(), is_cause);
-        let claim = oracle.check_claim(CopyKind::Table, &tables, 0, Claim::Missed);
-        assert_eq!(claim.is_ok(), is_cause);
-    }
-    let lacking = reading(Content::Table(TableKind::Log), &rows[1..]);
-    let log = reading(Content::Log, &[]);
-    assert_finds(oracle.check_complete(&lacking, &log, &health), "hold");
-}
-
-#[test]
 fn a_copy_may_stop_after_an_unclean_event_if_health_names_it_and_the_log_keeps_its_records() {
     let (mut oracle, rows) = three_records();
     let archive = reading(Content::Archive, &rows[..1]);
