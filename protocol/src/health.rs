@@ -220,8 +220,8 @@ kinds! {
     TABLES_MISSED_RECORDS "tables_missed_records" Degraded
         "A table has missed records of 1 partition"
         | "Tables have missed records of {count} partitions"
-        "these records were removed before their table had them; remove the cause, then run `ottla \
-         cluster acknowledge-losses`";
+        "these records were removed before their table had them, or cannot be checked after a \
+         change of leader; remove the cause, then run `ottla cluster acknowledge-losses`";
     TABLES_WITHOUT_URL "tables_without_url" Remark
         "1 topic has ottla.table, but this broker writes no tables"
         | "{count} topics have ottla.table, but this broker writes no tables"

@@ -161,7 +161,8 @@ fn list_missed(missed: &[Gap]) {
     for (partition, offsets) in missed {
         notice!(
             "the table may lack records of partition {partition} from offset {} to {}: the topic \
-             lost them before they were committed",
+             lost them before they were committed, or they cannot be checked after a change of \
+             leader",
             offsets.start,
             offsets.end - 1
         );
