@@ -75,6 +75,12 @@ impl BatchRange {
         self.end == self.from
     }
 
+    /// Whether each offset has a record.
+    pub fn is_dense(&self) -> bool {
+        let records = self.headers().map(|one| i64::from(one.record_count));
+        records.sum::<i64>() >= self.end - self.from
+    }
+
     /// Whether the broker has records here but has sent none, as it does while they are on their
     /// way from a remote tier. For offsets that compaction has emptied, Ottla sends append times.
     pub fn is_withheld(&self) -> bool {

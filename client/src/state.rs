@@ -7,13 +7,19 @@ use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_protocol::messages::{self as api, ListOffsetsRequest};
 use ottla_protocol::types::{BrokerId, TopicId};
 use ottla_state::query::{
-    Answer, Bounds, CutPoint, PartitionQuery, Query, Reply, Request, VERSION, Work,
+    Answer, Bounds, CutPoint, CutPosition, PartitionQuery, QUERIES_MAX, Query, Reply, Request,
+    VERSION, Work,
 };
 use ottla_state::topic::decided::TRANSACTIONS_TOPIC;
 use ottla_state::{Brokers, Refusal, Replicas, StateError, TopicLayout, time_text};
 
 use crate::cluster::{Cluster, name_of};
-use crate::error::{Error, ErrorKind, Reason};
+use crate::error::{Error, ErrorKind, Outcome, Reason};
+
+pub use ottla_state::query::LinkGap;
+
+/// How often [`positions_of`] asks for an unfinished answer. A broker waits half a second for each.
+const POLLS_MAX: usize = 10;
 
 pub struct Remote<'a> {
     pub cluster: &'a mut Cluster,
@@ -58,27 +64,58 @@ pub fn bounds_of(
     topic_id: TopicId,
     partition: i32,
 ) -> Result<Option<Bounds>, Error> {
-    let query = PartitionQuery {
-        topic_id,
-        partition,
-        ask: Query::CutPosition(CutPoint::Latest),
-    };
-    let request = Request {
-        work: Work::New(vec![query]),
-        wait_ms: 5_000,
-    };
-    let answer = match Remote::new(cluster).call(BrokerId(leader), request) {
-        Ok(Reply::Done(mut answers)) => answers.pop(),
-        Ok(Reply::Refused(refusal)) => Some(Err(refusal)),
-        Ok(Reply::Working { .. }) => Some(Err(Refusal::NotNow("the leader is busy".to_owned()))),
-        Err(StateError::NotServed) => None,
-        Err(error) => return Err(error.into()),
-    };
-    match answer {
-        Some(Ok(Answer::CutPosition(position))) => Ok(Some(position.bounds)),
-        Some(Err(Refusal::NotNow(why))) => Err(StateError::Unreachable(why).into()),
-        _ => Ok(None),
+    let answer = positions_of(cluster, leader, &[(topic_id, partition)])?.pop();
+    let position = answer.transpose()?.flatten();
+    Ok(position.map(|position| position.bounds))
+}
+
+/// Like [`bounds_of`], but returns the whole answer for each of a leader's partitions, in order.
+pub fn positions_of(
+    cluster: &mut Cluster,
+    leader: i32,
+    partitions: &[(TopicId, i32)],
+) -> Outcome<Vec<Outcome<Option<CutPosition>>>> {
+    let mut positions = Vec::new();
+    for some in partitions.chunks(QUERIES_MAX) {
+        let queries = some.iter().map(|&(topic_id, partition)| PartitionQuery {
+            topic_id,
+            partition,
+            ask: Query::CutPosition(CutPoint::Latest),
+        });
+        let request = Request {
+            work: Work::New(queries.collect()),
+            wait_ms: 5_000,
+        };
+        let mut remote = Remote::new(cluster);
+        let mut reply = remote.call(BrokerId(leader), request);
+        for _ in 0..POLLS_MAX {
+            let Ok(Reply::Working { ticket, .. }) = reply else {
+                break;
+            };
+            let request = Request {
+                work: Work::Ticket(ticket),
+                wait_ms: 5_000,
+            };
+            reply = remote.call(BrokerId(leader), request);
+        }
+        let unreachable = |why: String| Error::from(StateError::Unreachable(why));
+        let answers = match reply {
+            Ok(Reply::Done(answers)) => answers,
+            Ok(Reply::Refused(Refusal::NotNow(why))) => return Err(unreachable(why)),
+            Ok(Reply::Working { .. }) => return Err(unreachable("the leader is busy".to_owned())),
+            Ok(Reply::Refused(_)) | Err(StateError::NotServed) => Vec::new(),
+            Err(error) => return Err(error.into()),
+        };
+        let mut answers = answers.into_iter();
+        for _ in some {
+            positions.push(match answers.next() {
+                Some(Ok(Answer::CutPosition(position))) => Ok(Some(position)),
+                Some(Err(Refusal::NotNow(why))) => Err(unreachable(why)),
+                _ => Ok(None),
+            });
+        }
     }
+    Ok(positions)
 }
 
 impl Brokers for Remote<'_> {

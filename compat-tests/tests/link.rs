@@ -1138,6 +1138,44 @@ fn the_tables_and_the_archive_of_a_copy_report_what_its_link_has_missed() -> Res
 }
 
 #[test]
+fn a_gap_passes_through_a_second_link_and_a_failback() -> Result<()> {
+    let (source, copy) = (Broker::start_ours(quick)?, Broker::start_ours(quick)?);
+    let third = Broker::start_ours(quick)?;
+    let (a, b, c) = (source.bootstrap(), copy.bootstrap(), third.bootstrap());
+    let topics = ["kept", "torn"];
+    ottla(a, "topic create kept torn -p 1")?;
+    ottla(a, "produce kept 1; produce torn 1")?;
+    ottla(b, &format!("link create l --from {a} --topics .*"))?;
+    for topic in topics {
+        soon_equal(a, b, topic)?;
+        ottla(b, &format!("topic config {topic} --set retention.ms=-1"))?;
+    }
+    ottla(c, &format!("link create next --from {b} --topics .*"))?;
+    ottla(b, "link pause l")?;
+    for topic in topics {
+        soon_equal(b, c, topic)?;
+        let lines = format!("produce {topic} 2 3; topic trim {topic} --before 2 --yes");
+        ottla(a, &lines)?;
+    }
+    ottla(b, "link resume l")?;
+    for topic in topics {
+        soon_says(c, &format!("consume {topic} -e"), "1\n3")?;
+    }
+    assert_eq!(gaps(c, "next")?, ["kept 1..2", "torn 1..2"]);
+    soon_has_problems(c, &["missed_records"])?;
+
+    // Only the topic that is set aside gets those offsets from the promoted one.
+    ottla(b, "link promote l; produce kept 4; produce torn 4")?;
+    ottla(a, "produce torn stranded")?;
+    let back = format!("link create back --from {b} --topics kept|torn --set-aside");
+    ottla(a, &back)?;
+    soon_says(a, "consume kept -e", "3\n4")?;
+    soon_says(a, "consume torn -e", "1\n3\n4")?;
+    assert_eq!(gaps(a, "back")?, ["torn 1..2"]);
+    soon_says(a, "cluster health -o json", "link_missed_records")
+}
+
+#[test]
 fn a_link_that_is_created_again_follows_only_what_matches_now() -> Result<()> {
     let (source, copy) = (Broker::start_ours(quick)?, Broker::start_ours(quick)?);
     let (a, b) = (source.bootstrap(), copy.bootstrap());

@@ -17,7 +17,7 @@ use crate::{At, Digest, Offsets, Refusal, StateError};
 /// The first version of ListOffsets with tagged fields.
 pub const VERSION: i16 = 6;
 /// The limits for one request, which is decoded on a network thread.
-pub(crate) const QUERIES_MAX: usize = 1024;
+pub const QUERIES_MAX: usize = 1024;
 pub(crate) const REQUEST_BYTES_MAX: usize = 4 << 20;
 /// The limits for one page of records.
 pub const PAGE_RECORDS_MAX: usize = 16 << 10;

@@ -29,6 +29,8 @@ pub enum Missed {
     /// The source removed the offsets after a change of its leader, before the link had compared
     /// them. A truncation may have given them other records than the copy got.
     Replacements,
+    /// The source is or was a copy itself, and has a gap there.
+    Inherited,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,6 +61,10 @@ impl Gap {
         self.topic_id == other.topic_id && self.partition == other.partition
     }
 
+    pub(crate) fn covers(&self, other: &Gap) -> bool {
+        self.offsets.start <= other.offsets.start && other.offsets.end <= self.offsets.end
+    }
+
     fn absorb(&mut self, later: &Gap) {
         self.is_merged |= later.is_merged || self.offsets.end < later.offsets.start;
         self.offsets.end = self.offsets.end.max(later.offsets.end);
@@ -83,6 +89,11 @@ impl fmt::Display for Gap {
                 out,
                 "may lack records from offset {from} to {last}, if the source was truncated before \
                  it removed them"
+            ),
+            Missed::Inherited => write!(
+                out,
+                "may lack records from offset {from} to {last}, where the link that filled the \
+                 source has a gap"
             ),
         }
     }
@@ -110,9 +121,7 @@ pub fn of_partition(
 
 /// Adds a gap to those of its partition and kind. Returns `None` if one of them covers it.
 pub fn add(known: &[Gap], new: &Gap) -> Option<Vec<Gap>> {
-    let Range { start, end } = new.offsets;
-    let covers = |gap: &Gap| gap.offsets.start <= start && end <= gap.offsets.end;
-    if known.iter().any(covers) {
+    if known.iter().any(|gap| gap.covers(new)) {
         return None;
     }
     let mut all = Vec::from_iter(known.iter().chain([new]));

@@ -2,6 +2,7 @@
 //! and writes them.
 
 mod check;
+mod inherit;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use ottla_platform::{now, wall_ms};
 use ottla_protocol::types::{Offset, TopicId};
 use ottla_service::{Context, Failure, Job, JobHandle, Next};
 
+use self::inherit::SourceGaps;
 use super::planner::Remote;
 use super::{IDLE_INTERVAL, Run};
 use crate::definition::{Link, State};
@@ -47,6 +49,7 @@ struct FetchState {
     resend_at: Option<Instant>,
     /// The source leader and epoch under which the source's log was verified to continue the copy.
     checked: Option<Leader>,
+    source_gaps: SourceGaps,
 }
 
 impl FetchState {
@@ -56,6 +59,7 @@ impl FetchState {
         self.marks == Some(marks)
             && self.resend_at.is_none_or(|due| now() < due)
             && self.checked.map(|leader| leader.epoch) >= source_epoch
+            && !self.source_gaps.is_due()
     }
 }
 
@@ -196,6 +200,7 @@ impl Copier {
                 Err(check::CheckFailure(failure)) => self.back_off(&at, &failure),
             }
         }
+        self.inherit_gaps(link, &layout, share, &mut sound)?;
         self.write(link, share, &sound);
         Ok(())
     }
@@ -223,6 +228,7 @@ impl Copier {
                             marks: None,
                             resend_at: None,
                             checked: None,
+                            source_gaps: SourceGaps::default(),
                         },
                     );
                 }
@@ -358,6 +364,7 @@ mod tests {
                 broker: 1,
                 epoch: 3,
             }),
+            source_gaps: SourceGaps::default(),
         };
         let is_settled = |epoch| state.is_settled((0, 5), Some(epoch));
         assert_eq!([2, 3, 4].map(is_settled), [true, true, false]);

@@ -450,15 +450,13 @@ impl Copier {
             });
             return Ok(());
         }
-        let records = range.headers().map(|one| i64::from(one.record_count));
-        let is_dense = records.sum::<i64>() >= range.end - from;
         let mut known = self.run.note(at, |one| one.clone()).unwrap_or_default();
         if let Some((below, ms)) = first_fetch.and_then(|value| value.split_once(',')) {
             known.compacted_below = known.compacted_below.max(below.parse().unwrap_or(0));
             known.fresh_ms = known.fresh_ms.max(ms.parse().ok());
         }
         let (why, is_sure) = match (purged_below, topic.delete_retention_ms()) {
-            _ if is_dense => return Ok(()),
+            _ if range.is_dense() => return Ok(()),
             (Some(below), _) if below > from.max(known.compacted_below) => {
                 ("the source removed some before they were copied", true)
             }
@@ -608,7 +606,7 @@ fn was_truncated(link: &Link, at: &At, topic: &LocalTopic) -> bool {
     !keys.is_empty() && keys.contains_key(&key_of(at, topic))
 }
 
-fn gap(at: &At, topic: &LocalTopic, missed: Missed, offsets: Range<i64>) -> Gap {
+pub(super) fn gap(at: &At, topic: &LocalTopic, missed: Missed, offsets: Range<i64>) -> Gap {
     Gap {
         topic: topic.name.clone(),
         topic_id: topic.id,

@@ -19,8 +19,6 @@
 //!   purges.
 //! - So may the first records of a mirror whose link is deleted before its first backup. Here only
 //!   the final cleanup deletes a link that has copied records.
-//! - A link does not report the gaps of the link that has filled its source. Here the west's gaps
-//!   excuse the east after a failback, and no third cluster runs.
 //!
 //! The oracle could not tell which records are due in these cases:
 //!

@@ -89,7 +89,7 @@ impl Oracle {
     pub(crate) fn check_earlier_readings(&self) -> Verdict {
         for reading in &self.earlier_readings {
             for (record, route) in self.lacking(reading, false) {
-                if route == Route::Producer || !self.is_in_link_gap(reading.side, record) {
+                if route == Route::Producer || !self.is_in_link_gap(reading, record) {
                     let what = format!("{reading} lacks a record: {record:?}");
                     return Err(Finding::Wrong(what));
                 }
@@ -130,7 +130,7 @@ impl Oracle {
                 CopyKind::Link => is_recorded,
                 _ => self.inherits_link_gap(reading, log, record),
             };
-            let is_other_gap = !must_report && self.is_in_link_gap(side, record);
+            let is_other_gap = !must_report && self.is_in_link_gap(reading, record);
             if is_linked && (is_other_gap || self.has_stopped(health, CopyKind::Link, topic)) {
                 continue;
             }
@@ -327,11 +327,15 @@ impl Oracle {
             && losses.any(|it| it.side == side && it.copy == CopyKind::Link && is_in(record, it))
     }
 
-    /// After a failback, the east also lacks those of its own records that the west has missed.
-    fn is_in_link_gap(&self, side: Side, record: &Record) -> bool {
-        let is_on_route = |loss: &&Loss| {
-            loss.side == side || (loss.side == Side::West && record.origin.side == Side::East)
-        };
+    /// A gap of the west excuses the east only for records before the first one that it shows,
+    /// which may have been gone before the failback.
+    fn is_in_link_gap(&self, reading: &Reading, record: &Record) -> bool {
+        let mut rows = reading.rows.iter();
+        let has_older =
+            rows.any(|row| row.partition == record.place.1 && Some(row.offset) < record.offset);
+        let may_be_gone = record.origin.side == Side::East && !has_older;
+        let is_on_route =
+            |loss: &&Loss| loss.side == reading.side || (loss.side == Side::West && may_be_gone);
         let mut losses = self.recorded_losses.iter().filter(is_on_route);
         losses.any(|loss| loss.copy == CopyKind::Link && is_in(record, loss))
     }

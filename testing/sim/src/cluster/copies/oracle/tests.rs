@@ -288,6 +288,26 @@ fn a_promotion_must_name_the_first_record_of_a_transaction_that_it_aborts() {
 }
 
 #[test]
+fn a_failback_must_itself_report_a_gap_of_the_west() {
+    let (mut oracle, mut rows) = three_records();
+    oracle.topics[0].retention_ms = None;
+    oracle.events.failback_ms = Some(0..1);
+    oracle.events.replaced.insert(PLACE.0);
+    rows.remove(1);
+    oracle.keep_for_later(reading(Content::Log, &rows));
+    let gap = |side| Loss {
+        side,
+        copy: CopyKind::Link,
+        offsets: 1..2,
+        ..loss_of_first_record()
+    };
+    oracle.note_loss(gap(Side::West));
+    assert_finds(oracle.check_earlier_readings(), "lacks a record");
+    oracle.note_loss(gap(Side::East));
+    assert_eq!(oracle.check_earlier_readings(), Ok(()));
+}
+
+#[test]
 fn a_gap_of_the_failback_excuses_nothing_in_the_west() {
     let (mut oracle, rows) = three_records();
     oracle.topics[0].retention_ms = None;
