@@ -1353,6 +1353,34 @@ fn a_transaction_that_commits_after_the_promotion_is_set_aside_whole() -> Result
 }
 
 #[test]
+fn a_failback_compares_the_records_above_the_high_watermark_too() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut old = Cluster::start(folder.path(), 3)?;
+    let new = Broker::start_ours(quick)?;
+    let (a, b) = (&old.bootstrap.clone(), new.bootstrap());
+    ottla(b, "topic create t -p 1; produce t newer")?;
+    ottla(a, "topic create t -p 1")?;
+    old.wait_until_whole("t")?;
+    ottla(a, "topic config t --set min.insync.replicas=3")?;
+    let follower = old.places("t")?[0].leader % 3 + 1;
+    old.take(follower)?.kill()?;
+    old.wait_until_replaced(follower, "t")?;
+    ottla(a, "produce t stranded --acks 1")?;
+
+    let back = format!("link create back --from {b} --topics t");
+    eventually(|| {
+        let mut command = Command::new(ottla_binary()?);
+        command.args(["-b", a.as_str(), "--timeout", "3s"]);
+        let said = process::run(command.args(back.split_whitespace()), b"")?.all();
+        ensure!(said.contains("not committed yet"), "{said}");
+        Ok(())
+    })?;
+    old.begin(follower)?;
+    old.wait_until_whole("t")?;
+    refused(a, &back, "t-0: offsets 0 to 0 are only here")
+}
+
+#[test]
 fn replacing_the_settings_of_a_mirror_does_not_release_it() -> Result<()> {
     use rdkafka::admin::{AdminClient, AdminOptions, AlterConfig, ResourceSpecifier};
     let broker = Broker::start_ours(quick)?;

@@ -5,15 +5,16 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use ottla_client::cluster::offsets::{At, Leaders};
+use ottla_client::cluster::offsets::{At, LATEST, Leaders};
 use ottla_client::cluster::{Cluster, accepted};
 use ottla_client::configuration::SOURCE_TOPIC;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::mirror::{BatchRange, Limits, MIRROR_OF};
 use ottla_client::retry::Backoff;
+use ottla_client::state::bounds_of;
 use ottla_client::topics;
 use ottla_protocol::continuity::{self, Comparison, Continuity, Evidence, Position};
-use ottla_protocol::types::Offset;
+use ottla_protocol::types::{Offset, TopicId};
 
 use super::stored::{self, set_mark, timed_out};
 use crate::compare::{Batch, batches, divergence};
@@ -51,11 +52,7 @@ impl ClusterPair<'_> {
         let mut has_records = false;
         for index in 0..count(&self.ours) {
             let at = (name.to_owned(), index);
-            let mut ours = fetch(self.here, &at, 0)?;
-            // Only the response to an offset within the log carries the last stable offset.
-            while ours.is_lost {
-                ours = fetch(self.here, &at, ours.end)?;
-            }
+            let ours = fetch_when_committed(self.here, &at, self.ours.topics[name].id)?;
             let start = ours.log_start_offset;
             let end = ours.high_watermark;
             has_records |= start < end;
@@ -84,8 +81,11 @@ impl ClusterPair<'_> {
     }
 
     fn objection(&mut self, at: &At, ours: Range<i64>) -> Outcome<Option<(i64, String)>> {
-        let theirs = fetch(self.source, at, 0)?;
+        let mut theirs = fetch(self.source, at, 0)?;
         let end = ours.end;
+        if theirs.high_watermark < end {
+            theirs.high_watermark = committed_end(self.source, at)?;
+        }
         let shared = ours.start..theirs.high_watermark.min(end);
         let diverged_at = divergence(
             read(self.here, at, ours.clone()),
@@ -236,6 +236,52 @@ fn fetch(cluster: &mut Cluster, at: &At, from: i64) -> Outcome<BatchRange> {
     ask(cluster, at, |cluster, leaders| {
         cluster.fetch_ranges(leaders, &from, Limits::default())
     })
+}
+
+/// Returns the end of the committed records. A fetch from a new leader may show an earlier high
+/// watermark, but ListOffsets has no answer until that has caught up.
+fn committed_end(cluster: &mut Cluster, at: &At) -> Outcome<i64> {
+    ask(cluster, at, |cluster, leaders| {
+        let ends = cluster.list_offsets_at(leaders, &[at.clone()].into(), LATEST);
+        let end = ends.and_then(|ends| ends.get(at).copied().ok_or_else(|| uncommitted(at)));
+        [(at.clone(), end)].into()
+    })
+}
+
+/// Fetches from the log start offset, once all records that the log has now are committed. The
+/// comparison cannot see the others, and copying would resume after them.
+fn fetch_when_committed(here: &mut Cluster, at: &At, id: TopicId) -> Outcome<BatchRange> {
+    let mut backoff = Backoff::within(here.timeout());
+    let mut end = i64::MAX;
+    loop {
+        let committed = committed_end(here, at)?;
+        let bounds = ask(here, at, |here, leaders| {
+            let bounds = match leaders.get(at) {
+                Some(leader) => bounds_of(here, *leader, id, at.1),
+                None => Err(uncommitted(at)),
+            };
+            [(at.clone(), bounds)].into()
+        })?;
+        // A truncation lowers the end, but a producer does not prolong the wait.
+        end = end.min(bounds.map_or(committed, |bounds| bounds.log_end));
+        let mut range = fetch(here, at, 0)?;
+        // Only the response to an offset within the log carries the last stable offset.
+        while range.is_lost {
+            range = fetch(here, at, range.end)?;
+        }
+        if range.high_watermark >= end {
+            return Ok(range);
+        }
+        if !backoff.wait() {
+            return Err(uncommitted(at));
+        }
+    }
+}
+
+fn uncommitted((topic, index): &At) -> Error {
+    timed_out(format!(
+        "{topic}-{index} has no leader, or has records that are not committed yet"
+    ))
 }
 
 /// Fetches at an offset below the log end. An empty response is an error, so that it is not
