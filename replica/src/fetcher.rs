@@ -530,6 +530,7 @@ fn take(
         error => return Err(Refused::ByLeader(error)),
     }
     if data.diverging_epoch.end_offset >= 0 {
+        followed.is_start_unsaved |= data.diverging_epoch.end_offset < sent.log_start_offset.0;
         diverge(parts, followed, sent.leader_epoch, &data, times.now_ms)?;
         return Ok(None);
     }

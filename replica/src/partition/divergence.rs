@@ -49,6 +49,7 @@ impl Partition {
             inner.check_follows(epoch)?;
             inner.check_not_paused()?;
             let high_watermark = inner.state.high_watermark();
+            let is_tiered = inner.is_retained_by_tier();
             let log = inner.log_mut()?;
             let mut end = divergence.end_offset.min(log.log_end_offset());
             // If the diverging epoch ends earlier in the local log than in the leader's, the local
@@ -75,7 +76,12 @@ impl Partition {
                 "records below the high watermark {high_watermark} must be in the quarantine \
                  before the log is truncated to {end}"
             );
-            log.truncate_to(end)?;
+            // The leader may have other records at offsets that this replica has already removed.
+            // The log then starts earlier again, unless a tier has those offsets.
+            log.truncate_to(match is_tiered {
+                true => end,
+                false => end.min(divergence.end_offset),
+            })?;
             let end = log.log_end_offset();
             inner.state.truncated(end);
             self.changed();

@@ -563,6 +563,43 @@ fn after_an_unsafe_election_also_records_not_known_to_be_committed_are_kept() {
 }
 
 #[test]
+fn a_follower_copies_the_records_that_have_taken_offsets_below_its_log_start() {
+    let (former, follower) = (replica(1), replica(2));
+    (0..4).for_each(|_| append(&former, b"old"));
+    while follow(&former, &follower) {}
+    let trimmed = LeaderOffsets {
+        high_watermark: Offset(4),
+        log_start_offset: Offset(3),
+        append_metadata: None,
+        removals: None,
+    };
+    let now = Instant::now();
+    let times = Times { now, now_ms: 1 };
+    follower
+        .append_as_follower(LeaderEpoch(1), Vec::new(), trimmed, times)
+        .unwrap();
+    assert_eq!(log_start(&follower), 3);
+
+    let leader = replica(1);
+    append(&leader, b"old");
+    leader.assign(role(1, 1, 2), now);
+    (0..4).for_each(|_| append(&leader, b"new"));
+    follower.assign(role(2, 1, 2), now);
+    let unclean = Divergence {
+        unsafe_election: Some(ottla_controller::record::UnsafeElection {
+            leader_epoch: LeaderEpoch(2),
+            is_unclean: true,
+        }),
+        ..divergence((LeaderEpoch(1), Offset(1)))
+    };
+    let cut = follower.truncate_to_leader(LeaderEpoch(2), unclean, 1);
+    let is_right = matches!(cut, Ok(Truncation::Quarantined(Offset(1), _)));
+    assert!(is_right, "{cut:?}");
+    while follow(&leader, &follower) {}
+    assert_eq!((log_start(&follower), marks(&follower).1), (1, 5));
+}
+
+#[test]
 fn batches_before_one_that_cannot_be_appended_get_their_flush() {
     let follower = replica(2);
     let config = Config::from_pairs([("node.id", "1")]).unwrap();
