@@ -33,7 +33,7 @@ pub type CopyEnd = (Offset, Option<LeaderEpoch>);
 /// The time and extent of a topic's newest backup.
 struct Archived {
     time_ms: i64,
-    /// The backup's end offsets, indexed by partition.
+    /// The ends of what the backup's own time restores, indexed by partition.
     ends: Vec<CopyEnd>,
 }
 

@@ -103,7 +103,8 @@ impl Host for BrokerHost {
         if let Some(broker) = self.0.get() {
             broker.replicas.hold.release(archived.iter().map(|topic| {
                 let all = topic.partitions.iter();
-                let ends = all.map(|it| (Offset(it.end), it.leader_epoch.map(LeaderEpoch)));
+                let ends =
+                    all.map(|it| (Offset(it.released_end()), it.leader_epoch.map(LeaderEpoch)));
                 (topic.id, topic.until_ms, ends.collect())
             }));
         }

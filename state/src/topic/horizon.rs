@@ -23,6 +23,8 @@ pub struct Horizon {
     /// The bounds of each topic's partitions. All records appended up to `time_ms`, and all markers
     /// of commits decided by then, are below the high watermarks.
     pub topics: Vec<(TopicLayout, Vec<Bounds>)>,
+    /// The high watermarks from just before `time_ms`, by topic and partition.
+    pub earlier_ends: BTreeMap<(TopicId, i32), i64>,
     /// What links have missed, by topic and partition.
     pub link_gaps: BTreeMap<(TopicId, i32), Vec<LinkGap>>,
     /// The topics that did not answer, with their errors.
@@ -96,6 +98,12 @@ impl Horizon {
         };
         let time_ms = fastest.min(slowest.saturating_add(SKEW_MAX_MS));
         horizon.time_ms = Some(time_ms);
+        for (topic, all) in &horizon.topics {
+            for (partition, bounds) in (0..).zip(all) {
+                let of = (topic.id, partition);
+                horizon.earlier_ends.insert(of, bounds.high_watermark);
+            }
+        }
         horizon.look(brokers, &leaders, CutPoint::Time(time_ms))?;
         horizon.await_links(brokers, &leaders)?;
         if let Some(coordinators) = all.iter().find(|one| one.name == TRANSACTIONS_TOPIC) {

@@ -110,6 +110,7 @@ impl Goal {
         for (layout, bounds) in &horizon.topics {
             goal.add(cluster, layout, bounds, &epochs);
         }
+        goal.note_earlier_ends(&horizon.earlier_ends);
         goal.link_gaps = horizon.link_gaps;
         for (name, error) in horizon.left_out.into_values() {
             goal.manifest
@@ -118,6 +119,15 @@ impl Goal {
             goal.errors.push(error.into());
         }
         Ok(goal)
+    }
+
+    fn note_earlier_ends(&mut self, ends: &BTreeMap<(TopicId, i32), i64>) {
+        for topic in &mut self.manifest.topics {
+            for (partition, marks) in (0..).zip(&mut topic.partitions) {
+                let earlier = ends.get(&(topic.id, partition)).copied();
+                marks.earlier_end = earlier.filter(|end| *end < marks.end);
+            }
+        }
     }
 
     fn add(
@@ -294,6 +304,7 @@ pub(super) fn marks(bounds: &Bounds, earlier_epoch: Option<i32>) -> PartitionOff
     PartitionOffsets {
         start: bounds.log_start,
         end,
+        earlier_end: None,
         last_stable: bounds.last_stable,
         generation: 0,
         leader_epoch: earlier_epoch.max(bounds.last_epoch.map(|epoch| epoch.0)),
@@ -331,4 +342,30 @@ fn stored(catalog: &Catalog, task: &Task, before: PartitionOffsets) -> Outcome<(
         .last()
         .map_or(0, |part| part.offsets().end);
     Ok(((generation, end), lost_to))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_does_not_release_the_records_that_may_be_from_after_its_time() {
+        let id = TopicId::default();
+        let marks = PartitionOffsets {
+            end: 28,
+            ..PartitionOffsets::default()
+        };
+        let mut goal = Goal::default();
+        goal.manifest.topics.push(Topic {
+            id,
+            name: "t".to_owned(),
+            partitions: vec![marks; 3],
+            ..Topic::default()
+        });
+        goal.note_earlier_ends(&BTreeMap::from([((id, 0), 25), ((id, 1), 30)]));
+        let bytes = goal.manifest.encode("cluster").unwrap();
+        let stored = Manifest::decode(&bytes, "cluster", 0).unwrap();
+        let released = [0, 1, 2].map(|at| stored.topics[0].offsets(at).released_end());
+        assert_eq!(released, [25, 28, 28]);
+    }
 }

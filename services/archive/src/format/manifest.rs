@@ -52,6 +52,10 @@ pub struct PartitionOffsets {
     /// All records appended by the backup time lie below this offset, as do the markers of every
     /// commit that had started by then.
     pub end: i64,
+    /// The end just before the backup time, if it was lower. The records from there on may be from
+    /// after that time.
+    #[serde(skip_serializing_if = "is_default")]
+    pub earlier_end: Option<i64>,
     pub last_stable: i64,
     /// The generation of the partition's objects. It increases when the partition has to be copied
     /// again from offset 0.
@@ -81,6 +85,12 @@ impl Topic {
 }
 
 impl PartitionOffsets {
+    /// Returns the offset up to which the log may remove records. Those from after the backup time
+    /// are restored only with a later backup, which a truncation can prevent.
+    pub fn released_end(&self) -> i64 {
+        self.earlier_end.unwrap_or(self.end).min(self.end)
+    }
+
     /// Returns whether the log contained any of these offsets at the backup time.
     pub(crate) fn needs(&self, offsets: &Range<i64>) -> bool {
         offsets.start.max(self.start) < offsets.end.min(self.end)
