@@ -72,7 +72,7 @@ struct Followed {
     /// The fetch position that the leader's session has for this partition.
     sent: Option<FollowFrom>,
     paused_until: Option<Instant>,
-    /// The log was truncated fully, and its new log start offset is not checkpointed yet.
+    /// A truncation has changed the log start offset, which is not checkpointed yet.
     is_start_unsaved: bool,
     /// Set if this replica has refused to truncate committed records that the leader lacks. It is
     /// sent to the leader with the next request.
