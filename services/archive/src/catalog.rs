@@ -93,9 +93,7 @@ impl Catalog {
     pub fn open_for(store: Store, cluster_id: &str) -> Outcome<Catalog> {
         let catalog = match Catalog::open(store.clone()) {
             Err(error) if error.reason == Reason::NoArchive => {
-                let identity = json!({"format": VERSION, "cluster_id": cluster_id});
-                store.prepare()?;
-                store.put(IDENTITY, vec![format!("{identity}\n").into()])?;
+                Catalog::write_identity(&store, cluster_id)?;
                 Catalog::open(store)?
             }
             other => other?,
@@ -103,6 +101,12 @@ impl Catalog {
         catalog.check(cluster_id)?;
         catalog.store.prepare()?;
         Ok(catalog)
+    }
+
+    pub(crate) fn write_identity(store: &Store, cluster_id: &str) -> Outcome {
+        let identity = json!({"format": VERSION, "cluster_id": cluster_id});
+        store.prepare()?;
+        Ok(store.put(IDENTITY, vec![format!("{identity}\n").into()])?)
     }
 
     /// Fails unless the archive belongs to this cluster.

@@ -2,15 +2,20 @@
 
 use ottla_client::configuration::{self, Resource};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_storage::archive::{RECORDS_FOLDER, TIER_FOLDER};
 use ottla_store::{Marker, Store};
 use serde::{Deserialize, Serialize};
 
 use super::coverage::Coverage;
 use super::{PartitionId, Shared, View};
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, folder};
 use crate::format::SIZE_BYTES_MAX;
 
 const BACKUP_MARKER: &str = "keeper/bulletin.json";
+/// The folders in which brokers write.
+const FOLDERS: [&str; 4] = ["keeper", "manifests", RECORDS_FOLDER, TIER_FOLDER];
+/// The most names that the path of such a folder has, as in `topics/ID/PARTITION`.
+const FOLDER_DEPTH_MAX: usize = 3;
 /// How many polls a broker waits for the manifest writer to initialize the archive before it
 /// reports an error.
 const MARK_POLLS: u32 = 60;
@@ -37,6 +42,11 @@ impl BackupMarker {
         let bytes = catalog.store.get(BACKUP_MARKER, SIZE_BYTES_MAX)?;
         Ok(serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default())
     }
+
+    fn write(&self, store: &Store) -> Outcome {
+        let bytes = serde_json::to_vec(self).expect("numbers and ids always serialize to JSON");
+        Ok(store.put(BACKUP_MARKER, vec![bytes.into()])?)
+    }
 }
 
 pub(super) struct ArchiveLocation {
@@ -58,9 +68,7 @@ impl ArchiveLocation {
     }
 
     pub(super) fn announce(&self, backup_marker: &BackupMarker) -> Outcome {
-        let bytes =
-            serde_json::to_vec(backup_marker).expect("numbers and ids always serialize to JSON");
-        Ok(self.catalog.store.put(BACKUP_MARKER, vec![bytes.into()])?)
+        backup_marker.write(&self.catalog.store)
     }
 }
 
@@ -98,12 +106,102 @@ impl Initializer {
         let new_id = || format!("{}-{}", ottla_platform::wall_ms(), view.node_id);
         let id = self.id.get_or_insert_with(new_id);
         let archive = shared.store.url();
-        Catalog::open_for(shared.store.clone(), &view.cluster_id)?;
+        open_or_create(&shared.store, view)?;
         Marker::archive(id).create(&shared.store)?;
         let changed = [("ottla.archive.id".to_owned(), Some(id.clone()))].into();
         let mut cluster = shared.host.connect()?;
         configuration::change(&Resource::Cluster, &changed, false, &mut cluster)?;
         tracing::info!(archive, "initialized the archive");
         Ok(())
+    }
+}
+
+/// Writes that are under way when a mount is lost may end in the empty directory below it. What
+/// they leave there does not keep a new archive from starting.
+fn open_or_create(store: &Store, view: &View) -> Outcome<Catalog> {
+    let open = || Catalog::open_for(store.clone(), &view.cluster_id);
+    let error = match open() {
+        Err(error) if error.reason == Reason::ForeignArchive && error.hint.is_none() => error,
+        opened => return opened,
+    };
+    let names = store.list("", None)?;
+    if !names.iter().all(|name| FOLDERS.contains(&name.as_str()))
+        || !are_leftovers(store, view, &names)?
+    {
+        return Err(error.hint("a new archive needs an empty directory or prefix"));
+    }
+    // The marker that may be here describes the lost archive.
+    BackupMarker::default().write(store)?;
+    Catalog::write_identity(store, &view.cluster_id)?;
+    open()
+}
+
+/// Accepts empty folders, the backup marker, and objects of this cluster's partitions, around which
+/// the copier fills the gaps. A manifest, an index or a mark file may be part of a damaged archive.
+fn are_leftovers(store: &Store, view: &View, paths: &[String]) -> Outcome<bool> {
+    for path in paths {
+        if path == BACKUP_MARKER || view.partitions.iter().any(|it| folder(it.id()) == *path) {
+            continue;
+        }
+        if path.split('/').count() > FOLDER_DEPTH_MAX || store.get(path, 1)?.is_some() {
+            return Ok(false);
+        }
+        let names = store.list(path, None)?;
+        let inner = Vec::from_iter(names.iter().map(|name| format!("{path}/{name}")));
+        if !are_leftovers(store, view, &inner)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::archiver::Placement;
+
+    #[test]
+    fn a_new_archive_starts_among_the_leftovers_of_its_own_writes_and_nothing_else() {
+        let placement = Placement {
+            topic: "t".into(),
+            topic_id: Default::default(),
+            partition: 0,
+            copier: None,
+            is_in_sync: false,
+            unsafe_epoch: None,
+        };
+        let own = format!("{}/object", folder(placement.id()));
+        let view = View {
+            cluster_id: "cluster".into(),
+            partitions: vec![placement],
+            ..View::default()
+        };
+        let stale = BackupMarker {
+            backup_ms: 5,
+            ..BackupMarker::default()
+        };
+        for (path, is_accepted) in [
+            (BACKUP_MARKER, true),
+            (own.as_str(), true),
+            ("photo.jpg", false),
+            ("keeper/mark-1", false),
+            ("manifests/2026-12-18/1.json", false),
+            ("topics/other/0/object", false),
+        ] {
+            let directory = tempfile::tempdir().unwrap();
+            for empty in ["keeper", "manifests/2026-12-18", "tier/id/0"] {
+                std::fs::create_dir_all(directory.path().join(empty)).unwrap();
+            }
+            let store = Store::open(directory.path().to_str().unwrap(), &[]).unwrap();
+            let bytes = serde_json::to_vec(&stale).unwrap();
+            store.put(path, vec![bytes.into()]).unwrap();
+            let opened = open_or_create(&store, &view);
+            assert_eq!(opened.is_ok(), is_accepted, "{path}");
+            assert_eq!(Catalog::open(store).is_ok(), is_accepted, "{path}");
+            match opened {
+                Ok(catalog) => assert_eq!(BackupMarker::read(&catalog).unwrap().backup_ms, 0),
+                Err(error) => assert_eq!(error.reason, Reason::ForeignArchive),
+            }
+        }
     }
 }
