@@ -156,6 +156,12 @@ impl Drop for Archiver {
     }
 }
 
+/// The report of a missing marker proposes a new archive, so it must end as soon as the marker is
+/// back. Only the watcher looks often enough for that.
+fn is_left_to_watcher(error: &Error) -> bool {
+    error.reason == Reason::ArchiveMarkerMissing
+}
+
 fn failure(error: Error, view: &View) -> Failure {
     if view.has_tier && error.reason == Reason::ArchiveMarkerMissing {
         return Failure::from(error.hint(

@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ottla_client::cluster::Cluster;
 use ottla_client::error::{Error, Outcome, Reason};
@@ -85,6 +85,8 @@ struct Shared {
     checked_tables: Tables,
     /// Whether a commit has met an error of the store since [`Access`] last wrote to it.
     doubts_writes: AtomicBool,
+    /// When [`Access`] last found the marker.
+    marker_found_at: Mutex<Option<Instant>>,
     /// The shortest commit interval of this broker's topics, if it has any.
     shortest_interval: Mutex<Option<Duration>>,
     catalog: Option<Arc<Catalog>>,
@@ -133,6 +135,7 @@ impl Shared {
             tables: tables.session("tables"),
             checked_tables: tables.session("tables"),
             doubts_writes: AtomicBool::new(false),
+            marker_found_at: Mutex::default(),
             shortest_interval: Mutex::default(),
             catalog: catalog.map(Arc::new),
             commits: Lane::new("tables-commit", THREADS),
@@ -232,7 +235,9 @@ impl Work {
 
     fn update(&mut self, shared: &Arc<Shared>, topic: &Topic) {
         let log_starts = topic.is_committer.then(|| shared.host.log_starts(topic.id));
+        let found_at = *shared.marker_found_at.lock();
         let mut status = self.status.lock();
+        let lacked_at = status.lacked_marker_at.take_if(|at| Some(*at) <= found_at);
         let earlier = status.set_topic(topic, now());
         let is_overtaken = log_starts.is_some_and(|starts| status.is_overtaken(&starts));
         let deadline = status.deadline();
@@ -241,6 +246,11 @@ impl Work {
             drop(self.first_check.take());
         }
         drop(status);
+        // The marker is back. Its report ends now, because the job may wait long for a thread.
+        if lacked_at.is_some() {
+            self.job.reporter().clear();
+            self.job.wake();
+        }
         if earlier.is_committer != topic.is_committer {
             self.job = start_job(shared, &self.status, topic);
         } else if earlier != *topic || is_overtaken && !self.was_overtaken {

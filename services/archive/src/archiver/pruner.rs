@@ -8,7 +8,7 @@ use ottla_platform::{elapsed, now, wall_ms};
 use ottla_service::{Context, Failure, FailureKind, Job, Next};
 
 use super::location::ArchiveLocation;
-use super::{POLL_INTERVAL_MAX, Shared, View, failure};
+use super::{POLL_INTERVAL_MAX, Shared, View, failure, is_left_to_watcher};
 use crate::prune::prune;
 
 /// The number of prunes per retention period. It is limited because a prune lists every partition.
@@ -32,8 +32,12 @@ impl Job for Pruner {
         {
             let began = now();
             self.retry_delay_max = view.interval;
+            let pruned = self.prune(&view, keep);
+            if pruned.as_ref().is_err_and(is_left_to_watcher) {
+                return Ok(Next::Idle(view.poll_interval()));
+            }
             // A broker that may not delete can still write backups, so it keeps its work.
-            self.prune(&view, keep).map_err(|error| Failure {
+            pruned.map_err(|error| Failure {
                 kind: FailureKind::Transient,
                 ..failure(error, &view)
             })?;

@@ -10,7 +10,7 @@ use ottla_platform::now;
 use ottla_service::{Context, Failure, Job, Next};
 
 use super::location::ArchiveLocation;
-use super::{LocalLog, PartitionId, Placement, Shared, View, failure};
+use super::{LocalLog, PartitionId, Placement, Shared, View, failure, is_left_to_watcher};
 use crate::backup::{Copier, Task};
 
 /// A partition with this many uncopied bytes is copied without waiting for the next backup.
@@ -70,6 +70,9 @@ impl Job for CopyJob {
                 share.copier.set_rate(view.max_bytes_per_second);
                 share.copier.set_memory(view.memory_bytes);
                 let copied = share.copy(shared, &tasks, context);
+                if copied.as_ref().is_err_and(is_left_to_watcher) {
+                    return Ok(Next::Idle(Duration::MAX));
+                }
                 let error = copied.map_err(|error| failure(error, &view))?;
                 error.map_or(Ok(Next::Succeeded(Duration::MAX)), Err)
             }

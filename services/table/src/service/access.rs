@@ -6,11 +6,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ottla_client::error::Outcome;
+use ottla_platform::now;
 use ottla_service::{Context, Failure, Job, Next};
 
 use super::Shared;
 
 const INTERVAL: Duration = Duration::from_secs(5);
+/// The report of a missing marker proposes new tables, so it must not outlast its cause.
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
 /// This file is beside the marker, and outside of every topic's folder.
 const TEST_FILE: &str = ".ottla/write-test";
 
@@ -22,7 +25,9 @@ impl Access {
         let tables = &shared.checked_tables;
         let marker = shared.host.marker();
         if let Some(marker) = &marker {
+            let began = now();
             tables.check_marker(marker)?;
+            *shared.marker_found_at.lock() = Some(began);
         }
         if shared.doubts_writes.load(Ordering::Relaxed) {
             if marker.is_none() {
@@ -46,6 +51,6 @@ impl Job for Access {
     }
 
     fn retry_delay_max(&self) -> Duration {
-        INTERVAL
+        RETRY_DELAY_MAX
     }
 }

@@ -119,6 +119,7 @@ impl Job for Committing {
             if let Reason::StoreFailed | Reason::StoreAccessDenied = error.reason {
                 self.shared.doubts_writes.store(true, Ordering::Relaxed);
             }
+            self.status.lock().note_failure(&error, now());
             return Err(failure(error));
         }
         Ok(Next::Succeeded(

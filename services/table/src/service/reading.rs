@@ -52,7 +52,10 @@ impl Reading {
 impl Job for Reading {
     fn step(&mut self, _: &Context) -> Result<Next, Failure> {
         let began = now();
-        self.read().map_err(failure)?;
+        if let Err(error) = self.read() {
+            self.status.lock().note_failure(&error, now());
+            return Err(failure(error));
+        }
         let mut status = self.status.lock();
         status.is_checked = true;
         let interval = status.topic.interval;

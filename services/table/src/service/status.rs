@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ottla_client::error::{Error, Reason};
 use ottla_service::Loss;
 
 use super::Topic;
@@ -25,6 +26,8 @@ pub(super) struct Status {
     pub(super) progressed_at: Instant,
     /// Whether a commit, or a read of another broker's commits, has succeeded.
     pub(super) is_checked: bool,
+    /// The time of the job's last failure, if its cause was a missing marker.
+    pub(super) lacked_marker_at: Option<Instant>,
 }
 
 impl Status {
@@ -36,7 +39,12 @@ impl Status {
             needed: Vec::new(),
             progressed_at: now,
             is_checked: false,
+            lacked_marker_at: None,
         }
+    }
+
+    pub(super) fn note_failure(&mut self, error: &Error, now: Instant) {
+        self.lacked_marker_at = (error.reason == Reason::TableMarkerMissing).then_some(now);
     }
 
     /// Returns the topic as it was. A change makes a commit due, so the deadline counts from it.

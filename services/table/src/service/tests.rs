@@ -145,3 +145,27 @@ fn only_an_error_outside_of_the_topics_folders_counts_as_a_failure_of_the_store(
     fake.lock().objects.clear();
     assert_eq!(kind(), Some(FailureKind::Store));
 }
+
+#[test]
+fn the_report_of_a_missing_marker_ends_with_its_return_although_the_commit_has_not_ended() {
+    let (tables, fake) = marked_tables();
+    let board = Board::default();
+    let shared = Arc::new(Shared::new(&tables, None, Hanging::default(), &board));
+    let access = Access(Arc::clone(&shared));
+    let start = now();
+    let mut work = Work::start(&shared, &topic());
+    fake.lock().objects.clear();
+    let error = access.check().unwrap_err();
+    work.status.lock().note_failure(&error, start);
+    let missing = failure(error);
+    for at in [start, start + MINUTE] {
+        work.job.reporter().failed(missing.clone(), at);
+    }
+    work.update(&shared, &topic());
+    assert_eq!(board.findings(start).len(), 1);
+
+    Marker::tables(MARKER).create(&fake.store("test")).unwrap();
+    access.check().unwrap();
+    work.update(&shared, &topic());
+    assert_eq!(board.findings(start), []);
+}
