@@ -128,7 +128,7 @@ impl Goal {
 
     /// Returns the latest epoch in which the bounds may have been read. An epoch that was read
     /// before them does not rule out an election.
-    fn latest_epoch(&self, of: (TopicId, i32), now: PartitionOffsets) -> Option<i32> {
+    pub(super) fn latest_epoch(&self, of: (TopicId, i32), now: PartitionOffsets) -> Option<i32> {
         now.leader_epoch.max(self.end_epochs.get(&of).copied())
     }
 

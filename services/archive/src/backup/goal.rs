@@ -44,6 +44,9 @@ pub struct Goal {
     /// The leader epochs just after the end offsets were read. No record of the backup is of a
     /// later epoch.
     pub(super) end_epochs: BTreeMap<(TopicId, i32), i32>,
+    /// The partitions whose end offsets may be those of a leader from after the backup time. Its
+    /// log need not have the records of that time.
+    pub(super) reelected: Vec<Task>,
 }
 
 impl Goal {
@@ -52,9 +55,9 @@ impl Goal {
     pub fn now(cluster: &mut Cluster, wanted: &dyn Fn(&str) -> bool, whole: bool) -> Outcome<Goal> {
         let mut goal = Goal::attempt(cluster, wanted, whole)?;
         // Records deleted just after the backup time belong to the backup but can no longer be
-        // copied, so retry with a later time.
+        // copied, so retry with a later time. So may records that an election has lost.
         for _ in 1..PASSES_MAX {
-            if goal.later_deletions().next().is_none() {
+            if goal.later_deletions().next().is_none() && goal.reelected.is_empty() {
                 break;
             }
             goal = Goal::attempt(cluster, wanted, whole)?;
@@ -62,7 +65,36 @@ impl Goal {
         let time_ms = Some(goal.manifest.time_ms);
         goal.later_deletions()
             .for_each(|bound| bound.time_ms = time_ms);
+        goal.leave_out_reelected();
         Ok(goal)
+    }
+
+    /// `epochs` and `ends` were read before the backup time. The ends also show some elections
+    /// that the metadata does not have yet.
+    fn note_elections(
+        &mut self,
+        epochs: &BTreeMap<(TopicId, i32), i32>,
+        ends: &BTreeMap<(TopicId, i32), i64>,
+    ) {
+        let marks = self.manifest.partition_offsets();
+        for task in &self.tasks {
+            let of = task.of();
+            let has_new_epoch = epochs
+                .get(&of)
+                .is_some_and(|epoch| Some(*epoch) < self.latest_epoch(of, marks[&of]));
+            if has_new_epoch || ends.get(&of).is_some_and(|end| task.end < *end) {
+                self.reelected.push(task.clone());
+            }
+        }
+    }
+
+    fn leave_out_reelected(&mut self) {
+        for task in std::mem::take(&mut self.reelected) {
+            if !self.drop_if_optional(&task) {
+                let why = "its leader changed while its end offset was read";
+                self.fail(task.topic_id, unfinished(&task, why));
+            }
+        }
     }
 
     fn later_deletions(&mut self) -> impl Iterator<Item = &mut WindowBound> {
@@ -111,6 +143,7 @@ impl Goal {
             goal.add(cluster, layout, bounds, &epochs);
         }
         goal.note_earlier_ends(&horizon.earlier_ends);
+        goal.note_elections(&epochs, &horizon.earlier_ends);
         goal.link_gaps = horizon.link_gaps;
         for (name, error) in horizon.left_out.into_values() {
             goal.manifest
@@ -367,5 +400,42 @@ mod tests {
         let stored = Manifest::decode(&bytes, "cluster", 0).unwrap();
         let released = [0, 1, 2].map(|at| stored.topics[0].offsets(at).released_end());
         assert_eq!(released, [25, 28, 28]);
+    }
+
+    #[test]
+    fn a_backup_does_not_take_its_end_from_a_leader_that_was_elected_after_its_time() {
+        // Before the backup time, the partition had epoch 0 and ended at offset 30.
+        let cases = [
+            (35, 0, 0, true),
+            (35, 0, 2, false),
+            (35, 2, 0, false),
+            (25, 0, 0, false),
+        ];
+        for (end, last_epoch, end_epoch, is_kept) in cases {
+            let task = Task {
+                topic: "t".to_owned(),
+                topic_id: TopicId::default(),
+                partition: 0,
+                replica: None,
+                end,
+            };
+            let of = task.of();
+            let mut goal = Goal::default();
+            goal.manifest.topics.push(Topic {
+                id: task.topic_id,
+                partitions: vec![PartitionOffsets {
+                    end,
+                    leader_epoch: Some(last_epoch),
+                    ..PartitionOffsets::default()
+                }],
+                ..Topic::default()
+            });
+            goal.tasks.push(task);
+            goal.end_epochs.insert(of, end_epoch);
+            goal.note_elections(&BTreeMap::from([(of, 0)]), &BTreeMap::from([(of, 30)]));
+            goal.leave_out_reelected();
+            assert_eq!(goal.manifest.topics.len(), usize::from(is_kept));
+            assert_eq!(goal.errors.is_empty(), is_kept);
+        }
     }
 }
