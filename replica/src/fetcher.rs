@@ -79,6 +79,20 @@ struct Followed {
     objection: Option<Objection>,
     /// The leader epoch and send time of the last request that returned records.
     copied_at: Option<(LeaderEpoch, Instant)>,
+    /// The last leader epoch whose leader has accepted this log, or has given it its start.
+    accepted_in: LeaderEpoch,
+}
+
+impl Followed {
+    /// Returns the next fetch position, or `None` if the log is unavailable. A new leader must
+    /// check an empty log too, because it may have written below that log's start.
+    fn position(&self) -> Option<FollowFrom> {
+        let mut from = self.partition.follow_from()?;
+        if from.last_epoch == LeaderEpoch::NONE && self.accepted_in != from.leader_epoch {
+            from.last_epoch = self.partition.epoch_of_empty_log().ok()?;
+        }
+        Some(from)
+    }
 }
 
 /// The replica fetcher for one leader; see the module documentation.
@@ -227,7 +241,7 @@ impl Fetcher {
             let Some(followed) = self.followed.get_mut(&key) else {
                 continue;
             };
-            let from = followed.partition.follow_from();
+            let from = followed.position();
             if followed.paused_until.is_some() || from.is_none() {
                 if followed.sent.take().is_some() {
                     self.left.insert(key);
@@ -334,6 +348,7 @@ impl Fetcher {
                 is_start_unsaved: false,
                 objection: None,
                 copied_at: None,
+                accepted_in: LeaderEpoch::NONE,
             });
         }
     }
@@ -445,11 +460,11 @@ impl Fetcher {
         let (Some(followed), Some(answer)) = (self.followed.get_mut(&key), answer) else {
             return;
         };
-        let sent = followed.sent.map(|from| from.leader_epoch);
+        let sent = followed.sent;
         let partition = &followed.partition;
         let offset = Offset(answer.offset);
         followed.is_start_unsaved = true;
-        let epoch = sent.unwrap_or(LeaderEpoch::NONE);
+        let epoch = sent.map_or(LeaderEpoch::NONE, |from| from.leader_epoch);
         let restarted = match answer.unknown_tagged_fields.get(&TIER_BOUNDARY_TAG) {
             None => partition.truncate_fully_and_start_at(epoch, offset),
             Some(bytes) => match tier_boundary::decode(bytes, offset) {
@@ -468,6 +483,7 @@ impl Fetcher {
         });
         match restarted {
             Ok(()) => {
+                followed.accepted_in = epoch;
                 tracing::info!(
                     ?partition, %offset,
                     "truncated the log fully, to the leader's log start offset"
@@ -481,6 +497,11 @@ impl Fetcher {
             }
         }
         self.moved.insert(key);
+        // The next request may be another leader's. Recovery would then apply the former start to
+        // the records that are copied below it.
+        if sent.is_some_and(|from| offset < from.log_start_offset) {
+            self.save_log_starts(parts, parts.clock.now());
+        }
     }
 }
 
@@ -504,7 +525,7 @@ fn limit(bytes: u64) -> i32 {
 enum Refused {
     #[error("the leader returned {0:?}")]
     ByLeader(ErrorCode),
-    #[error("the leader's log start offset is beyond the fetch offset")]
+    #[error("the replica must restart at the leader's log start offset")]
     Lost,
     #[error("a fetched batch is corrupt")]
     Damaged,
@@ -530,11 +551,16 @@ fn take(
         error => return Err(Refused::ByLeader(error)),
     }
     if data.diverging_epoch.end_offset >= 0 {
+        // An empty log has nothing to truncate, and no epochs to find the divergence with.
+        if sent.offset == sent.log_start_offset {
+            return Err(Refused::Lost);
+        }
         followed.is_start_unsaved |= data.diverging_epoch.end_offset < sent.log_start_offset.0;
         diverge(parts, followed, sent.leader_epoch, &data, times.now_ms)?;
         return Ok(None);
     }
     followed.objection = None;
+    followed.accepted_in = sent.leader_epoch;
     let partition = &followed.partition;
     let append_metadata = data.unknown_tagged_fields.remove(&APPEND_TIMES_TAG);
     let removals = data.unknown_tagged_fields.remove(&REMOVALS_TAG);
@@ -648,7 +674,7 @@ fn batches(records: Bytes) -> Result<Vec<RecordBatch>, Refused> {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use ottla_protocol::batch::BatchBuilder;
-    use ottla_protocol::messages::fetch_response::FetchableTopicResponse;
+    use ottla_protocol::messages::fetch_response::{EpochEndOffset, FetchableTopicResponse};
     use ottla_protocol::messages::list_offsets_response::{
         ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
     };
@@ -761,6 +787,57 @@ mod tests {
             assert_eq!(partition.marks().unwrap().log_start_offset, Offset(400));
             assert_eq!(partition.epoch_before(Offset(400)).unwrap(), expected);
         }
+    }
+
+    /// Makes the leader answer that its log starts at `offset`.
+    fn restart_at(test: &TestReplicas, fetcher: &mut Fetcher, offset: i64) {
+        let start = ListOffsetsPartitionResponse::default().with_offset(offset);
+        let topic = ListOffsetsTopicResponse::default().with_partitions(vec![start]);
+        fetcher.on_log_start_response(
+            &test.replicas.fetcher_parts(),
+            (test.partition("t", 0).topic_id, 0),
+            ListOffsetsResponse::default().with_topics(vec![topic]),
+        );
+    }
+
+    #[test]
+    fn an_empty_replica_restarts_at_the_start_of_a_leader_that_has_written_below_its_own() {
+        let test = TestReplicas::with_config(&[]);
+        let epoch = LeaderEpoch(5);
+        let (partition, mut fetcher) = following(&test, epoch);
+        let parts = test.replicas.fetcher_parts();
+        let now = test.replicas.clock.now();
+        let next_position = |fetcher: &mut Fetcher| {
+            let request = fetcher.request(&parts, now).unwrap();
+            let asked = &request.topics[0].partitions[0];
+            (asked.fetch_offset, asked.last_fetched_epoch)
+        };
+        let saved_starts = || {
+            let saved = read_offsets(&*test.disks[0], LOG_START_OFFSETS).unwrap();
+            Vec::from_iter(saved.unwrap().into_values())
+        };
+        restart_at(&test, &mut fetcher, 400);
+        partition
+            .inherit_epoch_before(epoch, Offset(400), LeaderEpoch(3))
+            .unwrap();
+        assert_eq!(next_position(&mut fetcher), (400, -1));
+        assert_eq!(saved_starts(), [Offset(400)]);
+
+        let mut fetcher = Fetcher::new(BrokerId(9));
+        assert_eq!(next_position(&mut fetcher), (400, 3));
+        let diverging = EpochEndOffset::default().with_epoch(3).with_end_offset(200);
+        let data = PartitionData::default().with_diverging_epoch(diverging);
+        let topic = FetchableTopicResponse::default()
+            .with_topic_id(partition.topic_id.0)
+            .with_partitions(vec![data]);
+        let response = FetchResponse::default()
+            .with_session_id(1)
+            .with_responses(vec![topic]);
+        let lost = fetcher.received(&parts, response, Times { now, now_ms: 1 });
+        assert_eq!(lost, [(partition.topic_id, 0)]);
+        restart_at(&test, &mut fetcher, 100);
+        assert_eq!(saved_starts(), [Offset(100)]);
+        assert_eq!(next_position(&mut fetcher), (100, -1));
     }
 
     #[test]

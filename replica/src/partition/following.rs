@@ -101,6 +101,28 @@ impl Partition {
         from.ok().flatten()
     }
 
+    /// Returns the last fetched epoch with which a leader can check the start of an empty log: that
+    /// of the record before it.
+    ///
+    /// A crash can lose that epoch. The answer is then 0, which diverges from a leader that has
+    /// records of a later epoch below the start. A replica in the ISR or ELR has been checked
+    /// before, and keeps its end offset because it may be elected.
+    #[cold]
+    pub(crate) fn epoch_of_empty_log(&self) -> Result<LeaderEpoch, PartitionError> {
+        self.with_lock_timeout(|inner, _| {
+            let log = inner.log()?;
+            let start = log.log_start_offset();
+            if start == Offset::ZERO || start < log.log_end_offset() {
+                return Ok(LeaderEpoch::NONE);
+            }
+            let unknown = match inner.state.insync.assignment().needs_proof() {
+                true => LeaderEpoch::NONE,
+                false => LeaderEpoch(0),
+            };
+            Ok(log.epoch_before_start().unwrap_or(unknown))
+        })
+    }
+
     /// Appends the batches fetched from the leader of `epoch`, skipping those that the log already
     /// has.
     pub fn append_as_follower(

@@ -599,6 +599,82 @@ fn a_follower_copies_the_records_that_have_taken_offsets_below_its_log_start() {
     assert_eq!((log_start(&follower), marks(&follower).1), (1, 5));
 }
 
+/// Returns a follower that had offsets 0 to 3 of `epoch`, and has removed those below `start`.
+fn trimmed_follower(epoch: i32, start: i64) -> Partition {
+    let (former, follower) = (replica(1), replica(2));
+    let now = Instant::now();
+    former.assign(role(1, 1, epoch), now);
+    follower.assign(role(2, 1, epoch), now);
+    (0..4).for_each(|_| append(&former, b"old"));
+    while follow(&former, &follower) {}
+    former.delete_records(Some(Offset(start))).unwrap();
+    follow(&former, &follower);
+    assert_eq!(log_start(&follower), start);
+    follower
+}
+
+/// Returns whether `leader` answers the fetch of an empty follower with a diverging epoch.
+fn rejects_empty(leader: &Partition, follower: &Partition) -> bool {
+    let from = follower.follow_from().unwrap();
+    assert_eq!(from.offset, from.log_start_offset);
+    let read = leader.read(&ReadFrom {
+        offset: from.offset,
+        max_bytes: 1 << 20,
+        at_least_one: true,
+        isolation: Isolation::All,
+        current_leader_epoch: LeaderEpoch::NONE,
+        last_fetched_epoch: follower.epoch_of_empty_log().unwrap(),
+        allows_follower: false,
+    });
+    read.unwrap().diverging.is_some()
+}
+
+/// Returns the leader of epoch 4, whose log has `old` records of epoch 1, and ends at offset 6.
+fn later_leader(old: usize) -> Partition {
+    let leader = replica(1);
+    (0..old).for_each(|_| append(&leader, b"old"));
+    leader.assign(role(1, 1, 4), Instant::now());
+    (old..6).for_each(|_| append(&leader, b"new"));
+    leader
+}
+
+#[test]
+fn an_empty_follower_diverges_only_from_a_leader_with_other_records_below_its_start() {
+    let follower = trimmed_follower(1, 4);
+    assert!(rejects_empty(&later_leader(3), &follower));
+    assert!(!rejects_empty(&later_leader(4), &follower));
+}
+
+#[test]
+fn a_follower_that_a_truncation_has_emptied_may_diverge_further_down() {
+    let (leader, follower) = (later_leader(5), trimmed_follower(3, 3));
+    follower.assign(role(2, 1, 4), Instant::now());
+    let overruled = Divergence {
+        overruled: Some(Offset(3)),
+        ..divergence((LeaderEpoch(1), Offset(5)))
+    };
+    follower
+        .truncate_to_leader(LeaderEpoch(4), overruled, 1)
+        .unwrap();
+    assert!(rejects_empty(&leader, &follower));
+}
+
+#[test]
+fn an_empty_follower_outside_the_isr_is_checked_even_if_it_has_lost_its_last_epoch() {
+    // Recovery leaves such a log if the checkpointed start is above the log's end.
+    let (leader, follower) = (later_leader(1), replica(2));
+    follower
+        .truncate_fully_and_start_at(LeaderEpoch(1), Offset(4))
+        .unwrap();
+    assert!(!rejects_empty(&leader, &follower));
+    let outside = Assignment {
+        isr: vec![BrokerId(1)],
+        ..role(2, 1, 4)
+    };
+    follower.assign(outside, Instant::now());
+    assert!(rejects_empty(&leader, &follower));
+}
+
 #[test]
 fn batches_before_one_that_cannot_be_appended_get_their_flush() {
     let follower = replica(2);
