@@ -57,6 +57,8 @@ impl Partition {
             if let Some((_, own)) = log.end_offset_for_epoch(divergence.epoch) {
                 end = end.min(own);
             }
+            // The leader needs this offset to tell whether it has acknowledged records since.
+            let diverges_at = end;
             let end = end.max(log.local_log_start_offset());
             // A follower's high watermark lags, and a crash sets it back. Every record lost in an
             // unsafe election therefore counts as committed.
@@ -66,8 +68,8 @@ impl Partition {
             });
             let is_unclean = lost_by.is_some_and(|election| election.is_unclean);
             let is_committed = end < high_watermark || lost_by.is_some();
-            if is_committed && !is_unclean && divergence.overruled != Some(end) {
-                return Ok(Truncation::Refused(end));
+            if is_committed && !is_unclean && divergence.overruled != Some(diverges_at) {
+                return Ok(Truncation::Refused(diverges_at));
             }
             let kept = is_committed.then(|| log.quarantine_from(end, now_ms));
             let kept = kept.transpose()?;

@@ -646,6 +646,15 @@ fn an_empty_follower_diverges_only_from_a_leader_with_other_records_below_its_st
 }
 
 #[test]
+fn a_follower_objects_where_the_logs_diverge_even_below_its_start() {
+    let follower = trimmed_follower(1, 3);
+    follower.assign(role(2, 1, 4), Instant::now());
+    let diverging = divergence((LeaderEpoch(1), Offset(1)));
+    let refused = follower.truncate_to_leader(LeaderEpoch(4), diverging, 1);
+    assert_eq!(refused.unwrap(), Truncation::Refused(Offset(1)));
+}
+
+#[test]
 fn a_follower_that_a_truncation_has_emptied_may_diverge_further_down() {
     let (leader, follower) = (later_leader(5), trimmed_follower(3, 3));
     follower.assign(role(2, 1, 4), Instant::now());
