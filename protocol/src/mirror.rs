@@ -3,6 +3,8 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use crate::batch::{BatchBuilder, CheckedBatch, RecordBatch, RecordBatchView};
+use crate::record::{RecordError, RecordLimits, Records};
 use crate::types::{LeaderEpoch, Offset};
 use crate::wire::Reader;
 
@@ -119,4 +121,43 @@ impl Order {
             },
         }))
     }
+}
+
+/// Returns the rest of a batch from `start` on, which must be one of its offsets.
+pub fn without_records_before(
+    view: CheckedBatch<'_>,
+    start: Offset,
+    limits: RecordLimits,
+) -> Result<RecordBatch, RecordError> {
+    let header = view.header();
+    let dropped = (start - header.base_offset) as i32;
+    let mut rest = BatchBuilder::like(header)?
+        .base_offset(start)
+        .last_offset_delta(header.last_offset_delta - dropped)
+        .max_timestamp(header.max_timestamp);
+    let mut records = Records::of(view, limits)?;
+    let mut last = dropped - 1;
+    while let Some(record) = records.next_ref().transpose()? {
+        if last < record.offset_delta && record.offset_delta <= header.last_offset_delta {
+            last = record.offset_delta;
+            let headers: Vec<_> = record.headers().collect();
+            let key = record.key();
+            let value = record.value();
+            rest.append_at(last - dropped, record.timestamp, key, value, &headers);
+        }
+    }
+    Ok(rest.build()?)
+}
+
+/// Removes the records before `start` from the first of some batches.
+pub fn starting_at(bytes: &Bytes, start: Offset) -> Result<Bytes, RecordError> {
+    let Some(first) = RecordBatchView::parse(bytes)
+        .ok()
+        .filter(|first| first.base_offset() < start && start <= first.last_offset())
+    else {
+        return Ok(bytes.clone());
+    };
+    let after = &bytes[first.size_bytes()..];
+    let rest = without_records_before(first.check()?, start, RecordLimits::default())?;
+    Ok([rest.bytes(), after].concat().into())
 }

@@ -90,7 +90,7 @@ pub use history::{
 };
 pub use index::AbortedTransaction;
 pub use lookup::{ByTime, TimeSearch, TimestampOffset, search_batch};
-pub use mirror::{BadBatchRange, BatchRange, without_records_before};
+pub use mirror::{BadBatchRange, BatchRange};
 pub use open::OpenLog;
 pub use producers::{ProducerBatch, ProducerEntry, ProducerError, Producers};
 pub use read::LogRead;

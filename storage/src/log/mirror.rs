@@ -8,8 +8,8 @@ use bytes::BytesMut;
 use ottla_protocol::batch::{
     BatchBuilder, BatchError, BatchHeader, CheckedBatch, RecordBatch, RecordBatchView,
 };
-use ottla_protocol::mirror::Placement;
-use ottla_protocol::record::{RecordError, RecordLimits, Records};
+use ottla_protocol::mirror::{Placement, without_records_before};
+use ottla_protocol::record::RecordError;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::producers::FOREIGN;
@@ -140,32 +140,6 @@ fn empty_before(end: Offset) -> Result<RecordBatch, BatchError> {
     batch.last_offset_delta(0).build()
 }
 
-/// Returns the rest of a batch from `start` on, which must be one of its offsets.
-pub fn without_records_before(
-    view: CheckedBatch<'_>,
-    start: Offset,
-    limits: RecordLimits,
-) -> Result<RecordBatch, BadBatchRange> {
-    let header = view.header();
-    let dropped = (start - header.base_offset) as i32;
-    let mut rest = BatchBuilder::like(header)?
-        .base_offset(start)
-        .last_offset_delta(header.last_offset_delta - dropped)
-        .max_timestamp(header.max_timestamp);
-    let mut records = Records::of(view, limits)?;
-    let mut last = dropped - 1;
-    while let Some(record) = records.next_ref().transpose()? {
-        if last < record.offset_delta && record.offset_delta <= header.last_offset_delta {
-            last = record.offset_delta;
-            let headers: Vec<_> = record.headers().collect();
-            let key = record.key();
-            let value = record.value();
-            rest.append_at(last - dropped, record.timestamp, key, value, &headers);
-        }
-    }
-    Ok(rest.build()?)
-}
-
 impl Log {
     /// Returns the batches that extend this log to the end of a batch range. The first one starts
     /// below the log end only if the log is empty.
@@ -222,7 +196,8 @@ impl Log {
             let fault = "overlaps the mirror's records: the two logs differ";
             return Err(BadBatchRange::Batch(header.base_offset, fault));
         }
-        without_records_before(view, end, self.config.record_limits)
+        let limits = self.config.record_limits;
+        Ok(without_records_before(view, end, limits)?)
     }
 
     /// Builds abort markers, starting at the log end, for the open transactions of foreign

@@ -12,10 +12,11 @@ use ottla_client::mirror::BatchRange;
 use ottla_client::retry::Backoff;
 use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::mirror::starting_at;
 use ottla_protocol::record::{RecordLimits, Records};
 use ottla_protocol::types::Offset;
 use ottla_state::Offsets;
-use ottla_storage::log::{Marker, WindowBound, without_records_before};
+use ottla_storage::log::{Marker, WindowBound};
 
 use super::Event;
 use super::plan::lacking;
@@ -240,7 +241,8 @@ impl Job<'_> {
         // A log may start inside a batch. The earlier objects or holes cover the offsets before
         // that start, with other records if the log is a mirror whose source was truncated.
         if piece.log_start == piece.offsets.start && piece.log_start > offsets.start {
-            piece.batches = starting_at(piece.batches, Offset(piece.log_start))?;
+            let start = Offset(piece.log_start);
+            piece.batches = starting_at(&piece.batches, start).map_err(not_built)?;
         }
         if torn
             .iter_from(piece.offsets.start)
@@ -257,20 +259,6 @@ impl Job<'_> {
         }
         Ok(crate::format::batch_range(piece))
     }
-}
-
-/// Removes the records before `start` from the first batch.
-fn starting_at(bytes: Bytes, start: Offset) -> Outcome<Bytes> {
-    let Some(first) = batches(&bytes)
-        .next()
-        .filter(|first| first.base_offset() < start && start <= first.last_offset())
-    else {
-        return Ok(bytes);
-    };
-    let after = &bytes[first.size_bytes()..];
-    let first = first.check().map_err(not_built)?;
-    let rest = without_records_before(first, start, RecordLimits::default()).map_err(not_built)?;
-    Ok([rest.bytes(), after].concat().into())
 }
 
 /// Removes the records at or after `end`. A cut by record timestamps may lie inside the last batch.
