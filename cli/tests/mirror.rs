@@ -393,6 +393,18 @@ fn what_is_no_stretch_of_this_log_is_refused_whole() {
 }
 
 #[test]
+fn a_batch_may_begin_in_a_gap_that_the_log_start_offset_has_not_passed() {
+    let data = tempfile::tempdir().unwrap();
+    let broker = Broker::start(data.path());
+    let mut topic = Topic::mirror(&broker.address, "t", FOR_EVER);
+    topic.write(batch_range(0, 2, &[batch(0, 2, 0)]));
+    // A mirror shows a gap like this to a second link, until its own log start offset has moved.
+    topic.write(batch_range(2, 3, &[]));
+    topic.write(batch_range(3, 6, &[batch(2, 2, 0), batch(4, 2, 0)]));
+    assert_eq!(topic.committed(), "0 1 3 4 5");
+}
+
+#[test]
 fn a_thousand_partitions_that_are_added_to_a_mirror_are_asked_at_once() {
     let data = tempfile::tempdir().unwrap();
     let broker = Broker::start(data.path());

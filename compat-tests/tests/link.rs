@@ -510,6 +510,19 @@ fn after_a_hidden_truncation(
     hide: impl FnOnce(&str, &str) -> Result<()>,
     check: impl FnOnce(&str) -> Result<()>,
 ) -> Result<()> {
+    let regrow = |source: &str, copy: &str| {
+        ottla(source, "produce t -k x x; produce t -k y y")?;
+        hide(source, copy)
+    };
+    after_a_hidden_loss(has_election, regrow, check)
+}
+
+/// Like [`after_a_hidden_truncation`], but the source has only `a` when `hide` is called.
+fn after_a_hidden_loss(
+    has_election: bool,
+    hide: impl FnOnce(&str, &str) -> Result<()>,
+    check: impl FnOnce(&str) -> Result<()>,
+) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let source = Broker::start(quick(Settings::new(folder.path())?))?;
     let copy = Broker::start_ours(quick)?;
@@ -533,7 +546,6 @@ fn after_a_hidden_truncation(
         eventually(|| client::watermarks(hidden.bootstrap(), "t", 0))?;
         hidden = Broker::start(hidden.stop()?)?;
     }
-    ottla(hidden.bootstrap(), "produce t -k x x; produce t -k y y")?;
     hide(hidden.bootstrap(), b)?;
     hidden.stop()?;
     let _source = Broker::start(settings)?;
@@ -578,6 +590,20 @@ fn a_copy_with_its_own_retention_reports_a_truncation_that_a_trim_at_its_end_hid
     };
     after_a_hidden_truncation(true, trim, |copy| {
         soon_has_problems(copy, &["missed_records"])?;
+        assert_eq!(gaps(copy, "l")?, ["t 0..3"]);
+        Ok(())
+    })
+}
+
+#[test]
+fn a_copy_goes_on_if_the_trim_that_hides_a_truncation_lies_inside_a_batch() -> Result<()> {
+    let trim = |source: &str, copy: &str| {
+        ottla(copy, "topic config t --set retention.ms=-1")?;
+        let lines = "produce t -k x x y z; topic trim t --before 3 --yes";
+        ottla(source, lines).map(drop)
+    };
+    after_a_hidden_loss(true, trim, |copy| {
+        soon_says(copy, "consume t -e", "a\nb\nc\nz")?;
         assert_eq!(gaps(copy, "l")?, ["t 0..3"]);
         Ok(())
     })

@@ -13,7 +13,7 @@ use ottla_protocol::record::RecordError;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::producers::FOREIGN;
-use super::{AppendTimeMetadata, Log, Marker, control};
+use super::{AppendTimeMetadata, Log, LogError, Marker, control};
 
 /// How far a mirrored append time may be ahead of this broker's clock. Append times never decrease,
 /// so a later one would freeze the partition's clock for a long time.
@@ -142,7 +142,7 @@ fn empty_before(end: Offset) -> Result<RecordBatch, BatchError> {
 
 impl Log {
     /// Returns the batches that extend this log to the end of a batch range. The first one starts
-    /// below the log end only if the log is empty.
+    /// below the log end only if the log is empty, and has no records in a tier either.
     pub fn fit(
         &self,
         at: &Placement,
@@ -160,7 +160,7 @@ impl Log {
             batches.retain(|marker| marker.header().base_offset < at.end);
         } else if let Some(first) = batches.first_mut()
             && first.header().base_offset < end
-            && self.local_log_start_offset < end
+            && self.log_start_offset() < end
         {
             *first = self.without_head(first.checked())?;
         }
@@ -192,12 +192,24 @@ impl Log {
     fn without_head(&self, view: CheckedBatch<'_>) -> Result<RecordBatch, BadBatchRange> {
         let header = view.header();
         let end = self.log_end_offset;
-        if self.timeline().compaction().below < end || header.is_control() {
+        let unreadable = "overlaps the mirror's last batch, which cannot be read";
+        let is_after_gap = self.timeline().compaction().below >= end
+            || self
+                .ends_with_empty_batch()
+                .map_err(|_| BadBatchRange::Batch(header.base_offset, unreadable))?;
+        if !is_after_gap || header.is_control() {
             let fault = "overlaps the mirror's records: the two logs differ";
             return Err(BadBatchRange::Batch(header.base_offset, fault));
         }
         let limits = self.config.record_limits;
         Ok(without_records_before(view, end, limits)?)
+    }
+
+    /// A gap that the log start offset is meant to pass leaves only this trace. May block on disk
+    /// I/O.
+    fn ends_with_empty_batch(&self) -> Result<bool, LogError> {
+        let mut headers = self.headers_from(Offset(self.log_end_offset.0 - 1))?;
+        Ok(headers.next()?.is_some_and(|last| last.record_count == 0))
     }
 
     /// Builds abort markers, starting at the log end, for the open transactions of foreign

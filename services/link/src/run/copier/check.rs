@@ -19,6 +19,7 @@ use ottla_client::mirror::BatchRange;
 use ottla_client::state::bounds_of;
 use ottla_platform::{now, wall_ms};
 use ottla_protocol::continuity::{self, Comparison, Continuity, Epochs, Evidence, Position};
+use ottla_protocol::mirror::starting_at;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_service::Failure;
 
@@ -134,7 +135,22 @@ impl Copier {
         if link.state == State::Following {
             self.check_compaction(link, at, topic, &range)?;
         }
-        Ok(range)
+        Ok(self.without_deleted(at, topic, range))
+    }
+
+    /// Removes the records that the source has deleted from the first batch, unless the copy is
+    /// empty. The copy has a gap or other records at their offsets, and its broker does not know
+    /// that the source has deleted them.
+    fn without_deleted(&self, at: &At, topic: &LocalTopic, mut range: BatchRange) -> BatchRange {
+        if range.log_start_offset == range.from
+            && let Some(own_start) = self.run.node.log_start_offset(topic.id, at.1)
+            && own_start < range.from
+            // A batch that cannot be read here is left to the broker, which has its own limits.
+            && let Ok(rest) = starting_at(&range.batches, Offset(range.from))
+        {
+            range.batches = rest;
+        }
+        range
     }
 
     /// Compares the copy's last record by its leader epoch, if the source has had an election and
@@ -346,6 +362,7 @@ impl Copier {
 
     /// Searches for the source's last batch among `offsets`, and compares it with the copy's.
     fn compare_newest(&mut self, at: &At, mut offsets: Range<i64>) -> Outcome<Comparison> {
+        let end = offsets.end;
         let mut newest = None;
         while !offsets.is_empty() {
             let middle = offsets.start.midpoint(offsets.end);
@@ -362,7 +379,9 @@ impl Copier {
         let Some(theirs) = newest else {
             return Ok(Comparison::NotCompared);
         };
-        let ours = batch_at(&mut self.here, self.run.node.id(), at, theirs.end() - 1)?;
+        // The copy may end inside that batch.
+        let last = theirs.end().min(end) - 1;
+        let ours = batch_at(&mut self.here, self.run.node.id(), at, last)?;
         let ours = batches(ours.batches).next();
         Ok(ours.map_or(Comparison::NotCompared, |ours| ours.compare(&theirs)))
     }
