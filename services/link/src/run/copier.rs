@@ -50,6 +50,8 @@ struct FetchState {
     /// The source leader and epoch under which the source's log was verified to continue the copy.
     checked: Option<Leader>,
     source_gaps: SourceGaps,
+    /// The high watermark in the last response that is known to be about the source's topic.
+    source_end: Option<i64>,
 }
 
 impl FetchState {
@@ -229,6 +231,7 @@ impl Copier {
                             resend_at: None,
                             checked: None,
                             source_gaps: SourceGaps::default(),
+                            source_end: None,
                         },
                     );
                 }
@@ -343,7 +346,15 @@ impl Copier {
     }
 
     fn back_off(&mut self, at: &At, failure: &Failure) {
-        self.states.remove(at);
+        // The lag also counts the records that were fetched but could not be copied.
+        if let Some(state) = self.states.remove(at)
+            && state.source_end.is_some()
+        {
+            self.run.note(at, |one| {
+                one.end = Some(state.end);
+                one.source_end = one.source_end.max(state.source_end);
+            });
+        }
         self.backing_off.insert(at.clone(), now() + POLL);
         self.run.fail(at, failure);
     }
@@ -365,6 +376,7 @@ mod tests {
                 epoch: 3,
             }),
             source_gaps: SourceGaps::default(),
+            source_end: None,
         };
         let is_settled = |epoch| state.is_settled((0, 5), Some(epoch));
         assert_eq!([2, 3, 4].map(is_settled), [true, true, false]);

@@ -74,6 +74,9 @@ impl Copier {
             }
             other => other?,
         };
+        if let Some(state) = self.states.get_mut(at) {
+            state.source_end = Some(range.high_watermark);
+        }
         let known = self.run.note(at, |one| one.checked).flatten();
         let known = known.filter(|known| known.end.0 >= end);
         let saved = known.is_none().then(|| saved_check(link, at, topic));
