@@ -11,6 +11,7 @@ use ottla_archive::backup;
 use ottla_archive::catalog::Catalog;
 use ottla_archive::prune::prune;
 use ottla_client::cluster::Cluster;
+use ottla_client::cluster::offsets::LATEST;
 use ottla_client::configuration::Resource;
 use ottla_client::health::losses;
 use ottla_client::topics;
@@ -132,11 +133,23 @@ impl Operator {
         let side = self.source();
         let topic = self.any_topic(side, |topic| !topic.is_compacted)?;
         let partition = self.rng.random_range(0..topic.partitions);
-        let before = match self.rng.random_bool(0.5) {
-            true => Before::End,
-            false => Before::TimeMs(self.shared.now_ms() - RETENTION_MS / 2),
+        let place = (topic.name, partition);
+        let before = match self.rng.random_range(0..5) {
+            0 | 1 => Before::End,
+            2 => Before::TimeMs(self.shared.now_ms() - RETENTION_MS / 2),
+            // Two of three batches have several records, so this offset mostly lies inside one.
+            _ => Before::Offset(self.end_of(side, place)? - 1),
         };
-        self.trim_partition(side, (topic.name, partition), before)
+        self.trim_partition(side, place, before)
+    }
+
+    fn end_of(&mut self, side: Side, (name, partition): Place) -> Verdict<i64> {
+        let mut cluster = self.connect(side)?;
+        let leaders = cluster.leaders(&BTreeSet::from([name.to_owned()]))?;
+        let partitions = BTreeSet::from([(name.to_owned(), partition)]);
+        let ends = cluster.list_offsets_at(&leaders, &partitions, LATEST)?;
+        let end = ends.into_values().next();
+        end.ok_or_else(|| Finding::NotYet(format!("{name}-{partition} has no leader")))
     }
 
     pub(crate) fn trim_unclean_topic(&mut self) -> Verdict {
