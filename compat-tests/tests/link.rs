@@ -1202,6 +1202,46 @@ fn a_gap_passes_through_a_second_link_and_a_failback() -> Result<()> {
 }
 
 #[test]
+fn a_second_link_follows_a_trim_inside_a_batch() -> Result<()> {
+    let (source, copy) = (Broker::start_ours(quick)?, Broker::start_ours(quick)?);
+    let third = Broker::start_ours(quick)?;
+    let (a, b, c) = (source.bootstrap(), copy.bootstrap(), third.bootstrap());
+    ottla(a, "topic create t -p 1; produce t 0")?;
+    ottla(b, &format!("link create l --from {a} --topics t"))?;
+    soon_equal(a, b, "t")?;
+    ottla(c, &format!("link create next --from {b} --topics t"))?;
+    soon_equal(b, c, "t")?;
+    ottla(b, "link pause l")?;
+    ottla(a, "produce t -k k 1 2 3 4; topic trim t --before 3 --yes")?;
+    ottla(b, "link resume l")?;
+    eventually(|| {
+        ensure!(values(c, "t")? == "3 4");
+        Ok(())
+    })?;
+    assert_eq!(gaps(c, "next")?, ["t 1..3"]);
+    Ok(())
+}
+
+#[test]
+fn the_lag_counts_the_records_that_the_copy_refuses() -> Result<()> {
+    let source = Broker::start_ours(quick)?;
+    let folder = tempfile::tempdir()?;
+    let copy = Broker::start(quick(Settings::new(folder.path())?))?;
+    let (a, b) = (source.bootstrap(), &copy.bootstrap().to_owned());
+    ottla(a, "topic create t -p 1; produce t a")?;
+    ottla(b, &format!("link create l --from {a} --topics t"))?;
+    soon_equal(a, b, "t")?;
+    let full = copy
+        .stop()?
+        .with("ottla.disk.reject.free.bytes", 1_i64 << 60)
+        .with("ottla.disk.warning.free.bytes", 1_i64 << 60);
+    let _copy = Broker::start(full)?;
+    ottla(a, "produce t b c d")?;
+    soon_says(b, "link status l", "is full")?;
+    soon_says(b, "link list -o ndjson", r#""lag":3"#)
+}
+
+#[test]
 fn a_link_that_is_created_again_follows_only_what_matches_now() -> Result<()> {
     let (source, copy) = (Broker::start_ours(quick)?, Broker::start_ours(quick)?);
     let (a, b) = (source.bootstrap(), copy.bootstrap());
