@@ -173,7 +173,12 @@ impl<'a> Leader<'a> {
     }
 
     /// Reads the last byte of an object that the store has acknowledged.
+    ///
+    /// If a mount was gone during the write, the object is in the directory below it. The marker is
+    /// missing while the mount stays away, and the object is missing once it is back. The marker is
+    /// therefore checked between the write and the read.
     async fn confirm(&self, path: &str, size_bytes: u64) -> Result<(), TierError> {
+        self.tier.check_mark().await?;
         match self.tier.get(path, size_bytes - 1..size_bytes).await {
             Err(TierError::Damaged(why)) => Err(TierError::Store(
                 format!("the store has acknowledged a write, but {why}").into(),

@@ -191,6 +191,27 @@ fn a_broker_without_its_mount_leaves_the_purged_topics_to_another() {
     wait_until_able(&mut run, &[1, 2, 3]);
 }
 
+#[test]
+fn an_upload_does_not_count_if_the_mount_is_lost_after_the_check_of_the_marker() {
+    let mut run = with_topic(Rules::default(), &[]);
+    run.writers.push(Writer::new(vec![0], None));
+    let is_upload = |request: &String| request.starts_with("put topics/");
+    let give_up_at = run.world.clock.elapsed() + WAIT_MAX;
+    // The request takes effect in a later step than the one that sends it.
+    while !run.store.lock().requests.iter().any(is_upload) {
+        assert!(run.world.clock.elapsed() < give_up_at);
+        run.step().unwrap();
+    }
+    run.store.lock().faults.is_unmounted = true;
+    run.retire_writers().unwrap();
+    run.pass(2_000);
+    assert!(run.objects().is_empty());
+    assert_eq!((run.logs[0].tiered_to, run.view().local_start.0), (0, 0));
+    run.store.lock().faults.is_unmounted = false;
+    run.settle().unwrap();
+    run.read_all().unwrap();
+}
+
 /// Aiven's issue 479: the timeout of a fetch was shorter than the download, so consumers failed.
 #[test]
 fn a_download_outlives_its_fetch_and_serves_a_later_one() {
