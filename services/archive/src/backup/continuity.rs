@@ -93,14 +93,17 @@ impl Goal {
             if generation != before.generation {
                 self.renewed.insert(task.of(), generation);
             }
+            let was_unsafe = before.leader_epoch < unsafe_epochs.get(&task.of()).copied();
+            if was_unsafe {
+                self.in_doubt.insert(task.of());
+            }
             // In all other cases, the log has been shown to continue the last backup.
             if has_new_epoch(task)
                 && before.leader_epoch.is_some()
                 && (generation != before.generation || now.start > before.end)
                 && !deletes_own_records(&task.topic)
             {
-                let is_suspect = had_diverged.contains(&task.topic_id)
-                    || before.leader_epoch < unsafe_epochs.get(&task.of()).copied();
+                let is_suspect = had_diverged.contains(&task.topic_id) || was_unsafe;
                 match self.replaced(cluster, task, before, now, is_suspect) {
                     Ok(offsets) => {
                         let missed = self.missed(task, offsets, MissedCause::Truncated);
@@ -181,7 +184,7 @@ impl Goal {
 
     /// Returns the generation in which a partition continues.
     fn generation(
-        &self,
+        &mut self,
         cluster: &mut Cluster,
         catalog: &Catalog,
         task: &Task,
@@ -196,9 +199,10 @@ impl Goal {
                 Continuity::LeaderBehind => {
                     return Err(unfinished(task, "its leader is behind the archive"));
                 }
-                Continuity::Gap(offsets)
-                    if offsets.start == copy.end
-                        || is_hole(catalog, task, compared.generation, copy.end)? => {}
+                Continuity::Gap(offsets) if offsets.start == copy.end => {}
+                Continuity::Gap(_) if is_hole(catalog, task, compared.generation, copy.end)? => {
+                    self.in_doubt.insert(task.of());
+                }
                 Continuity::Gap(_) | Continuity::Diverged { .. } | Continuity::Unknown => {
                     return Ok(next);
                 }

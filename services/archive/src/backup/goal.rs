@@ -36,6 +36,9 @@ pub struct Goal {
     pub(crate) renewed: BTreeMap<(TopicId, i32), u32>,
     /// For each such partition, the offset below which its last backup restores all records.
     pub(super) restorable_to: BTreeMap<(TopicId, i32), i64>,
+    /// The partitions whose objects after the last backup may be of a history that the log has
+    /// lost, as far as they lie below the log start offset.
+    pub(super) in_doubt: BTreeSet<(TopicId, i32)>,
     /// The deleted topics that can still be undeleted, if the backup is of the whole cluster.
     pub(crate) hidden: BTreeSet<TopicId>,
     /// The bounds of each log when its end offset was read.

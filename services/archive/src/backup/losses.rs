@@ -275,6 +275,13 @@ impl Goal {
             false => Vec::new(),
         };
         for part in arrange(of, &names, now.generation, from..from) {
+            if let Part::Object(object) = &part
+                && self.in_doubt.contains(&of)
+                && object.offsets.start < now.start
+            {
+                let offsets = object.offsets.start..object.offsets.end.min(now.start);
+                found.push(self.missed(task, offsets, MissedCause::Truncated));
+            }
             if let Part::Hole(hole) = part
                 && hole.cause == Cause::Removed
             {

@@ -107,6 +107,49 @@ fn a_new_generation_misses_the_records_from_after_the_time_of_the_last_backup() 
 }
 
 #[test]
+fn removed_records_that_no_backup_lists_are_missed_if_a_truncation_may_have_replaced_them() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = Store::open(directory.path().to_str().unwrap(), &[]).unwrap();
+    let catalog = Catalog::open_for(store, "cluster").unwrap();
+    let task = Task {
+        topic: "t".to_owned(),
+        topic_id: TopicId::default(),
+        partition: 0,
+        replica: None,
+        end: 6,
+    };
+    let path = |name: &Name| format!("{}/{name}", folder(task.of()));
+    let mut draft = Draft::new(&BufferPool::default());
+    draft.push(&records());
+    let (name, chunks) = draft.seal_unlike(task.of(), 0, &[]).unwrap();
+    catalog.store.put(&path(&name), chunks).unwrap();
+    let hole = Name {
+        generation: 0,
+        offsets: 4..6,
+        kind: Kind::Removed,
+    };
+    catalog.store.put(&path(&hole), Vec::new()).unwrap();
+    let last = backup(task.topic_id, TIME_MS, 0, 0..1);
+    let losses = |log_start: i64, is_in_doubt: bool| {
+        let goal = Goal {
+            manifest: backup(task.topic_id, TIME_MS + 1000, 0, log_start..6),
+            in_doubt: BTreeSet::from_iter(is_in_doubt.then_some(task.of())),
+            ..Goal::default()
+        };
+        let now = goal.manifest.topics[0].offsets(0);
+        let facts = BrokerFacts::default();
+        let found = goal.losses(&catalog, &task, last.topics.first(), now, &facts, &[]);
+        let mut found = found.unwrap();
+        found.retain(|it| !it.offsets.is_empty());
+        Vec::from_iter(found.into_iter().map(|it| (it.offsets, it.cause)))
+    };
+    assert_eq!(losses(6, false), [(4..6, MissedCause::Removed)]);
+    let both = [(1..4, MissedCause::Truncated), (4..6, MissedCause::Removed)];
+    assert_eq!(losses(6, true), both);
+    assert_eq!(losses(3, true), [(1..3, MissedCause::Truncated)]);
+}
+
+#[test]
 fn a_mirror_overtakes_a_backup_only_by_its_own_compaction_with_later_records() {
     let task = Task {
         topic: "t".to_owned(),
