@@ -96,6 +96,10 @@ pub(crate) fn link_gaps(
                 gaps.push((at as i32, gap.offsets.clone()));
             }
         }
+        // A leader whose metadata is out of date omits gaps, so only the log's start ends one.
+        let stored = properties.missing.iter().filter(|_| !is_log);
+        let lasting = stored.filter(|gap| gap.0 == at as i32 && gap.1.end > start);
+        gaps.extend(lasting.cloned());
     }
     Ok(gaps)
 }
@@ -144,6 +148,7 @@ mod tests {
     use ottla_state::cluster::Resource;
 
     use super::*;
+    use crate::properties::Definition;
 
     fn removed(log_start: i64, window_ms: i64) -> Bounds {
         Bounds {
@@ -185,6 +190,34 @@ mod tests {
         };
         let logs = Logs(vec![promoted(4), promoted(7)]);
         assert_eq!(logs.losses_from(&[4, 4]), [(1, 4..7)]);
+    }
+
+    #[test]
+    fn a_state_table_keeps_a_gap_that_a_leader_omits_until_the_log_starts_after_it() {
+        let missing_at = |log_start: i64| {
+            let mut properties = Properties::new(Definition {
+                kind: "state".to_owned(),
+                format: "raw".to_owned(),
+            });
+            properties.note_missing(0, 2..9);
+            let answer = CutPosition {
+                bounds: removed(log_start, 200),
+                offset: 9,
+                epoch: 0,
+                by_timestamps: false,
+                around_ms: (None, None),
+                start: None,
+                torn: ottla_state::Offsets::default(),
+                plain_end: None,
+                ends_in_transaction: false,
+                link_gaps: Vec::new(),
+            };
+            let gaps = link_gaps(&[answer], &properties, &|_| Ok(true)).unwrap();
+            properties.note_link_gaps(&gaps);
+            properties.missing
+        };
+        assert_eq!(missing_at(8), [(0, 2..9)]);
+        assert_eq!(missing_at(9), []);
     }
 
     #[test]
