@@ -166,12 +166,24 @@ impl Operator {
         let mut cluster = self.connect(side)?;
         self.read_table(&mut cluster, side, &topic)?;
         let oracle = self.shared.oracle.lock();
-        let has_missed = oracle.has_loss(side, CopyKind::Table, topic.name);
+        let losses = oracle.losses_of(side, CopyKind::Table, topic.name);
         drop(oracle);
         let claim = self.verify_table(&mut cluster, side, &topic)?;
         // The table of a topic that a failback has replaced begins without losses.
         let is_same_table = self.shared.oracle.lock().events.failback_ms.is_none();
-        if has_missed && is_same_table && claim == Claim::Sound {
+        if !is_same_table || claim != Claim::Sound {
+            return Ok(());
+        }
+        for loss in losses {
+            // The loss of a state table ends when the log starts after it.
+            if topic.table == Some(TableKind::State) {
+                let at = (loss.topic, loss.partition);
+                let leaders = cluster.leaders(&[at.0.clone()].into())?;
+                let starts = cluster.list_offsets_at(&leaders, &[at.clone()].into(), EARLIEST)?;
+                if starts.get(&at).is_none_or(|it| *it >= loss.offsets.end) {
+                    continue;
+                }
+            }
             let name = topic.name;
             let what = format!("verify says Sound about the table of {name}, which names a loss");
             return Err(Finding::Wrong(what));

@@ -119,8 +119,12 @@ impl Oracle {
 
     /// Whether a copy has itself named a loss in this topic.
     pub(crate) fn has_loss(&self, side: Side, copy: CopyKind, topic: &str) -> bool {
-        let mut losses = self.recorded_losses.iter();
-        losses.any(|loss| loss.side == side && loss.copy == copy && loss.topic == topic)
+        !self.losses_of(side, copy, topic).is_empty()
+    }
+
+    pub(crate) fn losses_of(&self, side: Side, copy: CopyKind, topic: &str) -> Vec<Loss> {
+        let is_its = |loss: &&Loss| loss.side == side && loss.copy == copy && loss.topic == topic;
+        Vec::from_iter(self.recorded_losses.iter().filter(is_its).cloned())
     }
 
     /// Whether anything in the run may remove records that an archive or a table still lacks.
