@@ -4,7 +4,8 @@
 use ottla_testkit::ports::free_port;
 use ottla_testkit::require;
 use ottla_testkit::wait::{eventually, pace};
-use std::process::Command;
+use std::io::{BufRead as _, BufReader};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -1444,6 +1445,42 @@ fn a_failback_compares_the_records_above_the_high_watermark_too() -> Result<()> 
     old.begin(follower)?;
     old.wait_until_whole("t")?;
     refused(a, &back, "t-0: offsets 0 to 0 are only here")
+}
+
+#[test]
+fn a_failback_does_not_resume_a_topic_that_has_grown_since_its_comparison() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut old = Cluster::start(folder.path(), 3)?;
+    let new = Broker::start_ours(quick)?;
+    let (a, b) = (&old.bootstrap.clone(), new.bootstrap());
+    ottla(b, "topic create s t -p 1; produce s newer")?;
+    ottla(a, "topic create s t -p 1")?;
+    old.wait_until_whole("s")?;
+    old.wait_until_whole("t")?;
+    // An uncommitted record makes the command wait at its second topic.
+    ottla(a, "topic config t --set min.insync.replicas=3")?;
+    let follower = old.places("t")?[0].leader % 3 + 1;
+    old.take(follower)?.kill()?;
+    old.wait_until_replaced(follower, "s")?;
+    old.wait_until_replaced(follower, "t")?;
+    ottla(a, "produce t stranded --acks 1")?;
+
+    let back = format!("link create back --from {b} --topics s|t --set-aside");
+    let mut command = Command::new(ottla_binary()?);
+    command.args(["-b", a.as_str(), "--timeout", "60s"]);
+    command.args(back.split_whitespace()).stderr(Stdio::piped());
+    let mut child = command.spawn()?;
+    let stderr = child.stderr.take().context("no standard error")?;
+    let mut lines = BufReader::new(stderr).lines().map_while(Result::ok);
+    let is_waiting = lines.any(|line| line.contains("comparing topic \"t\""));
+    let grown = ottla(a, "produce s late").and_then(|_| old.begin(follower));
+    let said = Vec::from_iter(lines).join("\n");
+    let status = child.wait()?;
+    grown?;
+    ensure!(is_waiting && !status.success(), "{said}");
+    ensure!(said.contains("s-0 has changed since"), "{said}");
+    ottla(a, &back)?;
+    soon_says(a, "consume set-aside-1.s -e", "late")
 }
 
 #[test]

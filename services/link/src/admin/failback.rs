@@ -125,9 +125,20 @@ impl ClusterPair<'_> {
         })
     }
 
-    /// Marks the topic as a copy of the link. If a producer has appended records since the
-    /// comparison, the copier detects that and stops.
+    /// Marks the topic as a copy of the link, unless its end has moved since the comparison. A
+    /// producer moves it, and so does a new leader that has records which its predecessor lacked.
+    /// If that happens after this check, the copier detects it and stops.
     pub(super) fn resume(&mut self, topic: &Existing, mark: String) -> Outcome {
+        let name = &topic.name;
+        for (index, compared_to) in (0..).zip(&topic.own_from) {
+            let at = (name.clone(), index);
+            let ours = fetch_when_committed(self.here, &at, self.ours.topics[name].id)?;
+            if ours.high_watermark != *compared_to {
+                let what = format!("{name}-{index} has changed since it was compared");
+                let error = Error::new(Reason::LinkTopicInUse, ErrorKind::Conflict, what);
+                return Err(error.hint("stop its producers, and run the command again"));
+            }
+        }
         set_mark(self.here, &topic.name, mark)?;
         self.here.log_notice(&format!(
             "topic \"{}\" is now read-only, and copying resumes at its end",
