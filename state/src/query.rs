@@ -318,6 +318,9 @@ pub struct Bounds {
     /// If the brokers archive the topic: the first offset that this replica keeps for them.
     #[serde(default)]
     pub held_from: Option<i64>,
+    /// The leader epoch of the last election that may have lost committed records.
+    #[serde(default)]
+    pub unsafe_epoch: Option<LeaderEpoch>,
 }
 
 /// How far back a log reaches, including the expired records that clients can no longer read.
@@ -347,6 +350,14 @@ impl Bounds {
             epochs: epoch.map_or(Epochs::Unknown, Epochs::OfLastRecord),
             ..Evidence::default()
         }
+    }
+
+    /// Whether the log may have removed records that an unsafe leader wrote after `epoch`. Nothing
+    /// then shows where its log ended, which may be below any earlier log start offset.
+    pub fn hides_truncation_after(&self, epoch: LeaderEpoch) -> bool {
+        self.log_start > 0
+            && self.unsafe_epoch > Some(epoch)
+            && self.epoch_before_start.is_none_or(|last| last > epoch)
     }
 
     pub fn kept(&self) -> Kept {

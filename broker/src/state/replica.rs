@@ -172,6 +172,9 @@ impl Replica for Hosted<'_> {
             epoch_before_start: epoch_before_start.map_err(refusal)?,
             last_epoch: Some(last_epoch.map_err(refusal)?),
             cleaned_to: history.cleaned_to.0,
+            unsafe_epoch: (self.states.metadata.image().topics)
+                .last_unsafe_election(self.partition.topic_id, self.partition.index)
+                .map(|election| election.leader_epoch),
             held_from: guards.archive.map(|offset| offset.0),
             first_due: past_links
                 .and_then(|links| links.first_due(&self.partition.topic, self.partition.index)),

@@ -91,6 +91,15 @@ impl PartitionPosition {
         }
     }
 
+    /// Returns where a doubt begins that has been found from `offset` on.
+    fn widen_doubt(&self, offset: i64, answer: &CutPosition) -> i64 {
+        let epoch = LeaderEpoch(self.epoch);
+        match answer.bounds.hides_truncation_after(epoch) {
+            true => 0,
+            false => offset,
+        }
+    }
+
     /// Returns the offset from which the records that were read may not be those of the log.
     fn in_doubt_from(&self, answer: &CutPosition, topic: &str) -> Outcome<Option<i64>> {
         match self.continuity(answer) {
@@ -217,6 +226,7 @@ impl Position {
                 true => Some(read[at].whole_from()),
                 false => old.in_doubt_from(&cut_positions[at], &cut.topic)?,
             };
+            let in_doubt_from = in_doubt_from.map(|it| old.widen_doubt(it, &cut_positions[at]));
             // The log may have had other records there, which cannot be read any more.
             let in_doubt = in_doubt_from.map(|from| from..old.resume().min(removed_to));
             for offsets in in_doubt.into_iter().chain(Some(old.resume()..removed_to)) {
@@ -298,6 +308,30 @@ mod tests {
         }
         let of_earlier_release = trimmed_at_end(|it| it.last_epoch = None);
         assert_eq!(in_doubt_from(&of_earlier_release), None);
+    }
+
+    #[test]
+    fn a_doubt_begins_at_offset_0_if_records_of_an_unsafe_leader_are_gone() {
+        let read = PartitionPosition {
+            start: 5,
+            end: 10,
+            epoch: 3,
+            ..PartitionPosition::default()
+        };
+        for (unsafe_epoch, removed_epoch, expected) in [
+            (Some(4), Some(4), 0),
+            (Some(4), None, 0),
+            (Some(4), Some(3), 5),
+            (Some(3), Some(4), 5),
+            (None, Some(4), 5),
+        ] {
+            let answer = trimmed_at_end(|it| {
+                it.unsafe_epoch = unsafe_epoch.map(LeaderEpoch);
+                it.epoch_before_start = removed_epoch.map(LeaderEpoch);
+            });
+            let from = read.in_doubt_from(&answer, "t").unwrap().unwrap();
+            assert_eq!(read.widen_doubt(from, &answer), expected);
+        }
     }
 
     #[test]

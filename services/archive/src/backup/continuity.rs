@@ -145,8 +145,15 @@ impl Goal {
         now: PartitionOffsets,
         is_suspect: bool,
     ) -> Outcome<Range<i64>> {
-        let from = match self.check_log(cluster, task, &position(before), now)? {
+        let copy = position(before);
+        let bounds = &self.bounds[&task.of()];
+        let epoch = copy.epoch();
+        let is_hidden = epoch.is_some_and(|it| bounds.hides_truncation_after(it));
+        let from = match self.check_log(cluster, task, &copy, now)? {
             Continuity::Diverged { at } if at.0 > now.start => at.0,
+            Continuity::Diverged { .. } | Continuity::Gap(_) | Continuity::Unknown if is_hidden => {
+                0
+            }
             Continuity::Diverged { .. } => before.start,
             Continuity::Gap(offsets) => offsets.start.0,
             Continuity::Unknown if is_suspect => before.start,
