@@ -241,7 +241,7 @@ fn a_prune_removes_what_no_kept_backup_needs_and_can_be_killed_anywhere() {
     require!(JQ, STRACE);
     let script = r#"objects() { find $1 -name '*.records' | wc -l; }
         ottla topic create t gone rare -p 1; ottla produce gone x; ottla produce rare x
-        put k=0; create; ottla topic delete gone --yes; put k=1; create
+        put k=0; create; ottla topic delete gone --purge --yes; put k=1; create
         for n in 2 3 4 5; do
             put k=$n; ottla topic trim t --before $n --yes
             times[n]=$(create --topics t -o ndjson | jq -r .time)

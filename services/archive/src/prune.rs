@@ -41,7 +41,7 @@ struct Needs {
     /// The offsets in the last backup up to the oldest kept time. All later offsets are needed too.
     /// It is `None` if the topic was purged, so that no backup can list them any more.
     last: Option<PartitionOffsets>,
-    /// False once the topic has been deleted or excluded. The records in `last` are then not
+    /// False once the topic has been purged or excluded. The records in `last` are then not
     /// needed.
     exists: bool,
     /// The offsets in the earlier backups that are kept.
@@ -58,6 +58,10 @@ pub fn prune(catalog: &Catalog, from_ms: i64, dry_run: bool) -> Outcome<Report> 
     }
     let whole = last_whole(catalog, oldest.time_ms)?;
     let (pruned, earlier) = choose(catalog, &oldest, whole.as_ref())?;
+    // A running backup reads this record before it publishes, and `needs` finds one that has.
+    if !dry_run && pruned != before {
+        catalog.put_pruned(&pruned)?;
+    }
     let mut needs = needs(catalog, &before, &pruned, &oldest)?;
     if let Some(whole) = &whole {
         let partitions = purged::partitions(catalog, whole, &pruned)?;
@@ -70,9 +74,6 @@ pub fn prune(catalog: &Catalog, from_ms: i64, dry_run: bool) -> Outcome<Report> 
         }
     }
     let needs = Vec::from_iter(needs);
-    if !dry_run && pruned != before {
-        catalog.put_pruned(&pruned)?;
-    }
     let sizes = in_parallel(&needs, |(of, needs)| {
         prune_partition(catalog, *of, needs, dry_run)
     })?;
@@ -102,13 +103,13 @@ fn last_whole(catalog: &Catalog, by_ms: i64) -> Outcome<Option<Manifest>> {
 }
 
 /// Decides what to prune, and also returns the earlier backups that are kept. A topic loses its
-/// last backup only if a later backup of the whole cluster shows that the topic was deleted.
+/// last backup only if a later backup of the whole cluster shows it as purged or excluded.
 fn choose(
     catalog: &Catalog,
     oldest: &Manifest,
     whole: Option<&Manifest>,
 ) -> Outcome<(Pruned, Vec<Manifest>)> {
-    let is_gone = |topic: &Topic| whole.is_some_and(|whole| shows_deleted(whole, topic));
+    let is_gone = |topic: &Topic| whole.is_some_and(|whole| shows_gone(whole, topic));
     let lasts = oldest.topics.iter().filter(|topic| !is_gone(topic));
     let mut except_ms = BTreeSet::from_iter(lasts.map(|topic| topic.until_ms));
     except_ms.extend(whole.map(|whole| whole.time_ms));
@@ -124,8 +125,17 @@ fn choose(
     Ok((pruned, earlier))
 }
 
-fn shows_deleted(whole: &Manifest, topic: &Topic) -> bool {
-    whole.time_ms > topic.until_ms && whole.lack_of(&topic.name).is_none() && has_seen_all(whole)
+/// A deleted topic is not gone until it is purged: it may have been undeleted since, and a running
+/// backup then relies on its objects.
+fn shows_gone(whole: &Manifest, topic: &Topic) -> bool {
+    let exists = whole
+        .existing
+        .as_ref()
+        .is_some_and(|all| all.contains(&topic.id));
+    (!exists || whole.excluded.contains(&topic.id))
+        && whole.time_ms > topic.until_ms
+        && whole.lack_of(&topic.name).is_none()
+        && has_seen_all(whole)
 }
 
 /// A backup made by a user with limited permissions may not have seen every topic.

@@ -4,6 +4,7 @@
 use std::ops::Range;
 use std::sync::Once;
 
+use ottla_archive::backup::Goal;
 use ottla_archive::catalog::{Catalog, Part};
 use ottla_archive::format::{Draft, Kind, Manifest, Name, PartitionOffsets, Piece, Topic};
 use ottla_archive::prune::prune;
@@ -96,6 +97,7 @@ impl Archive {
         let manifest = Manifest {
             time_ms,
             existing: Some(existing.iter().copied().collect()),
+            excluded: existing.iter().copied().collect(),
             settings: Settings {
                 is_whole: true,
                 ..Settings::default()
@@ -214,7 +216,7 @@ fn the_objects_beyond_a_topics_last_backup_go_once_it_is_purged_and_has_no_tier(
     // This partition was added after the last backup.
     archive.put(2, 0..10);
     let root = archive.put_root(1, 40);
-    // No manifest lists the topic after these prunes, but it may be undeleted.
+    // No manifest lists the topic after these prunes, but it may be archived again.
     for time_ms in NOON_MS + 1..NOON_MS + 4 {
         archive.back_up_without(time_ms, &[ID]);
         assert_eq!(archive.prune(), [vec![40], vec![40]]);
@@ -230,6 +232,46 @@ fn the_objects_beyond_a_topics_last_backup_go_once_it_is_purged_and_has_no_tier(
     assert!(archive.objects(2).is_empty());
     archive.store.delete(&root).unwrap();
     assert!(archive.prune().iter().all(Vec::is_empty));
+}
+
+#[test]
+fn a_deleted_topic_keeps_its_last_backup_until_it_is_purged() {
+    let archive = Archive::new();
+    let deleted = Manifest {
+        time_ms: NOON_MS + 1,
+        existing: Some([ID].into()),
+        settings: Settings {
+            is_whole: true,
+            ..Settings::default()
+        },
+        ..Manifest::default()
+    };
+    archive.catalog.publish(deleted).unwrap();
+    assert_eq!(archive.prune(), [[0, 10, 20, 30]; 2]);
+    assert!(archive.catalog.has_backup_of(ID).unwrap());
+
+    archive.back_up_without(NOON_MS + 2, &[]);
+    assert!(archive.prune().iter().all(Vec::is_empty));
+    assert!(!archive.catalog.has_backup_of(ID).unwrap());
+}
+
+#[test]
+fn a_backup_is_not_published_if_the_one_that_it_continues_was_pruned() {
+    let archive = Archive::new();
+    archive.back_up_without(NOON_MS + 1, &[ID]);
+    let mut goal = Goal::default();
+    goal.manifest.time_ms = NOON_MS + 2;
+    goal.manifest.topics.push(topic(NOON_MS + 2, 0..40));
+    assert!(goal.unreached(&archive.catalog).unwrap().is_empty());
+
+    assert!(archive.prune().iter().all(Vec::is_empty));
+    let error = archive.catalog.publish(goal.manifest).unwrap_err();
+    assert!(
+        error
+            .what
+            .starts_with("the earlier backups of t were pruned")
+    );
+    assert!(!archive.catalog.has_backup_of(ID).unwrap());
 }
 
 #[test]

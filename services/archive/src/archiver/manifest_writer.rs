@@ -97,7 +97,7 @@ impl ManifestWriter {
         let manifest = &goal.manifest;
         location.check()?;
         match location.catalog.publish(manifest.clone()) {
-            // A prune has passed the backup's time, so no later attempt can publish it.
+            // A prune has overtaken the backup, so no later attempt can publish it.
             Err(error) if error.reason == Reason::BackupIncomplete => {
                 self.pending = None;
                 return Err(error);

@@ -135,6 +135,9 @@ impl Goal {
         let later = cluster.metadata(None, false)?.topics;
         goal.end_epochs = leader_epochs(&later);
         goal.hidden = hidden_ids.clone().unwrap_or_default();
+        if let Some(hidden) = &hidden_ids {
+            goal.manifest.excluded = &(&earlier_ids - &ids) - hidden;
+        }
         // A topic that was created, deleted or undeleted meanwhile is in one of these lists.
         goal.manifest.existing = hidden_ids.map(|mut all| {
             all.extend(earlier_ids.into_iter().chain(ids_of(&later)));
@@ -261,9 +264,13 @@ impl Goal {
     /// previous backup are listed. Also completes the manifest, which may be published once no task
     /// is returned.
     pub fn unreached(&mut self, catalog: &Catalog) -> Outcome<Vec<Task>> {
-        let mut last = catalog
-            .last_intact(self.manifest.time_ms)?
-            .partition_offsets();
+        let last = catalog.last_intact(self.manifest.time_ms)?;
+        // This tells `Catalog::publish` which topics rely on the objects of an earlier backup.
+        let since = BTreeMap::from_iter(last.topics.iter().map(|it| (it.id, it.since_ms)));
+        for topic in &mut self.manifest.topics {
+            topic.since_ms = since.get(&topic.id).copied().unwrap_or(topic.since_ms);
+        }
+        let mut last = last.partition_offsets();
         for (of, &generation) in &self.renewed {
             let marks = last.entry(*of).or_default();
             if marks.generation < generation {

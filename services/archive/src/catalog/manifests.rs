@@ -1,6 +1,7 @@
 //! The backups of an archive. Manifests are stored in one folder per day, so that finding one takes
 //! two short listings.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
@@ -128,7 +129,18 @@ impl Catalog {
                  was running";
             return Err(Error::new(Reason::BackupIncomplete, ErrorKind::Other, what));
         }
-        manifest.carry(&self.last_intact(manifest.time_ms)?);
+        let last = self.last_intact(manifest.time_ms)?;
+        let kept = BTreeSet::from_iter(last.topics.iter().map(|topic| topic.id));
+        for topic in manifest.current() {
+            if topic.since_ms < topic.until_ms && !kept.contains(&topic.id) {
+                let what = format!(
+                    "the earlier backups of {} were pruned while this backup was running",
+                    topic.name
+                );
+                return Err(Error::new(Reason::BackupIncomplete, ErrorKind::Other, what));
+            }
+        }
+        manifest.carry(&last);
         self.put_manifest(&manifest)?;
         // Each of two concurrent writers looks for the other after it has written, so at least one
         // of them sees both manifests.

@@ -31,6 +31,9 @@ pub struct Manifest {
     /// deleted ones that can be undeleted. It is `None` if they are not known.
     #[serde(default, skip_serializing_if = "is_default")]
     pub existing: Option<BTreeSet<TopicId>>,
+    /// Those of `existing` that are not deleted, and not selected for this backup.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub excluded: BTreeSet<TopicId>,
     pub settings: Settings,
 }
 
