@@ -181,6 +181,14 @@ pub fn create(
 fn publish(catalog: &Catalog, created: Created) -> Outcome<Created> {
     if !created.manifest.topics.is_empty() {
         catalog.publish(created.manifest.clone())?;
+        // If a mount was gone during the write, either it still is and the identity file is
+        // missing, or it is back and the manifest is missing.
+        Catalog::open(catalog.store.clone())?;
+        if catalog.intact_manifest(created.manifest.time_ms)?.is_none() {
+            return Err(incomplete(
+                "the store does not have the manifest that it acknowledged",
+            ));
+        }
     } else if created.errors.is_empty() {
         return Err(Error::new(
             Reason::NothingToBackUp,
@@ -217,4 +225,37 @@ fn diverged(task: &Task, why: &str) -> Error {
     Error::new(Reason::LogTruncatedBelowArchive, ErrorKind::Conflict, what).why(format!(
         "{why}: the log was truncated, as happens after an unclean leader election or a lost disk"
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_store::fake::Fake;
+
+    use super::*;
+    use crate::format::Topic;
+
+    #[test]
+    fn a_backup_fails_if_its_manifest_is_written_below_a_lost_mount() {
+        for (returns, reason) in [
+            (false, Reason::ForeignArchive),
+            (true, Reason::BackupIncomplete),
+        ] {
+            let fake = Fake::immediate("/archive");
+            let mount = fake.clone();
+            let store = fake.scripted_store("command", move |request| {
+                if request.to_string().starts_with("put manifests/") {
+                    mount.lock().faults.is_unmounted = true;
+                } else if returns {
+                    mount.lock().faults.is_unmounted = false;
+                }
+                None
+            });
+            let catalog = Catalog::open_for(store, "cluster").unwrap();
+            let mut created = Created::default();
+            created.manifest.time_ms = 1000;
+            created.manifest.topics.push(Topic::default());
+            let error = publish(&catalog, created).err();
+            assert_eq!(error.map(|it| it.reason), Some(reason));
+        }
+    }
 }

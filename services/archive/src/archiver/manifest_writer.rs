@@ -86,16 +86,17 @@ impl ManifestWriter {
             }
             return Ok(());
         };
-        if pending.must_wait(poll)? {
+        if pending.must_wait(view, location, last)? {
             return Ok(());
         }
         let goal = &mut pending.goal;
         let mut cluster = poll.shared.host.connect()?;
         goal.confirm_logs(&mut cluster)?;
         let coverage = pending.marker.coverage.as_ref().unwrap_or(poll.coverage);
-        goal.record_losses(&mut cluster, &location.catalog, &coverage.facts())?;
+        update_from(location, goal, |goal| {
+            goal.record_losses(&mut cluster, &location.catalog, &coverage.facts())
+        })?;
         let manifest = &goal.manifest;
-        location.check()?;
         match location.catalog.publish(manifest.clone()) {
             // A prune has overtaken the backup, so no later attempt can publish it.
             Err(error) if error.reason == Reason::BackupIncomplete => {
@@ -118,6 +119,20 @@ impl ManifestWriter {
         self.pending = None;
         Ok(())
     }
+}
+
+/// Keeps what `read` has noted in the goal only if the archive is still there afterwards. Below a
+/// lost mount, the earlier backups are missing, and a copier may have left objects.
+fn update_from<T>(
+    location: &ArchiveLocation,
+    goal: &mut Goal,
+    read: impl FnOnce(&mut Goal) -> Outcome<T>,
+) -> Outcome<T> {
+    let mut updated = goal.clone();
+    let found = read(&mut updated)?;
+    location.check()?;
+    *goal = updated;
+    Ok(found)
 }
 
 fn report(reporter: &Reporter, view: &View, outcome: Outcome) {
@@ -146,6 +161,8 @@ impl Pending {
         let unsafe_epochs = all.filter_map(|one| Some((one.id(), one.unsafe_epoch?)));
         let unsafe_epochs = BTreeMap::from_iter(unsafe_epochs);
         goal.check_continuity(&mut cluster, &location.catalog, is_first, &unsafe_epochs)?;
+        // Below a lost mount, there was no backup to compare the logs with.
+        location.check()?;
         let Manifest {
             settings, lacks, ..
         } = &mut goal.manifest;
@@ -181,14 +198,14 @@ impl Pending {
 
     /// Returns whether the backup must keep waiting. Leaves out the topics for which waiting cannot
     /// help.
-    fn must_wait(&mut self, poll: &Poll<'_>) -> Outcome<bool> {
-        let Poll {
-            view,
-            location,
-            last,
-            ..
-        } = *poll;
-        let missing = self.goal.unreached(&location.catalog)?;
+    fn must_wait(
+        &mut self,
+        view: &View,
+        location: &ArchiveLocation,
+        last: &Manifest,
+    ) -> Outcome<bool> {
+        let list = |goal: &mut Goal| goal.unreached(&location.catalog);
+        let missing = update_from(location, &mut self.goal, list)?;
         let seen = (missing.len(), objects_towards(&missing, location, last)?);
         self.idle = if std::mem::replace(&mut self.seen, seen) == seen {
             self.idle + view.poll_interval()
@@ -265,7 +282,70 @@ fn completeness(view: &View, lacks: &[String]) -> Outcome {
 
 #[cfg(test)]
 mod tests {
+    use ottla_store::Marker;
+    use ottla_store::fake::Fake;
+
     use super::*;
+    use crate::catalog::{Catalog, folder};
+    use crate::format::{PartitionOffsets, Topic};
+
+    #[test]
+    fn a_backup_does_not_count_the_objects_below_a_lost_mount() {
+        let fake = Fake::immediate("/archive");
+        let store = fake.store("broker");
+        Catalog::open_for(store.clone(), "cluster").unwrap();
+        Marker::archive("1").create(&store).unwrap();
+        let location = ArchiveLocation::open(&store, "cluster", "1").unwrap();
+        let placement = Placement {
+            topic: "t".into(),
+            topic_id: Default::default(),
+            partition: 0,
+            copier: Some(0),
+            is_in_sync: true,
+            unsafe_epoch: None,
+        };
+        let mut goal = Goal::default();
+        goal.manifest.topics.push(Topic {
+            id: placement.topic_id,
+            partitions: vec![PartitionOffsets {
+                end: 10,
+                ..PartitionOffsets::default()
+            }],
+            ..Topic::default()
+        });
+        goal.tasks.push(Task {
+            topic: "t".to_owned(),
+            topic_id: placement.topic_id,
+            partition: 0,
+            replica: None,
+            end: 10,
+        });
+        let name = format!("000000-{:020}-{:020}-1-1-{:016x}.records", 10, 0, 0);
+        let path = format!("{}/{name}", folder(placement.id()));
+        let view = View {
+            partitions: vec![placement],
+            ..View::default()
+        };
+        let mut pending = Pending {
+            goal,
+            marker: BackupMarker::default(),
+            announced: now(),
+            seen: (0, 0),
+            idle: Duration::ZERO,
+        };
+        let mut must_wait = || pending.must_wait(&view, &location, &Manifest::default());
+        fake.lock().faults.is_unmounted = true;
+        store.put(&path, Vec::new()).unwrap();
+        assert_eq!(
+            must_wait().unwrap_err().reason,
+            Reason::ArchiveMarkerMissing
+        );
+        fake.lock().faults.is_unmounted = false;
+        assert!(must_wait().unwrap());
+        store.put(&path, Vec::new()).unwrap();
+        assert!(!must_wait().unwrap());
+        assert_eq!(pending.goal.tasks.len(), 1);
+    }
 
     #[test]
     fn a_backup_is_complete_without_a_topic_that_is_no_longer_archived() {

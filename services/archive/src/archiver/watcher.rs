@@ -144,7 +144,10 @@ impl ArchiveState {
         };
         self.marker = BackupMarker::read(&location.catalog)?;
         if is_new || self.marker.backup_ms > self.backup.time_ms {
-            self.backup = location.catalog.last_intact(i64::MAX)?;
+            let backup = location.catalog.last_intact(i64::MAX)?;
+            // A manifest below a lost mount must not release any records.
+            location.check()?;
+            self.backup = backup;
             shared.host.release(&self.backup.topics);
         }
         self.location = Some(Arc::clone(&location));

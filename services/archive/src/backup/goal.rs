@@ -24,7 +24,7 @@ use crate::format::{Manifest, PartitionOffsets, Topic};
 use crate::parallel::in_parallel;
 use crate::settings::Settings;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Goal {
     pub manifest: Manifest,
     pub tasks: Vec<Task>,
