@@ -37,6 +37,8 @@ pub struct Committer {
     swept: Option<Instant>,
     /// Without it, a new table begins without losses.
     history: Option<History>,
+    /// The id of the marker that the store must have.
+    pub(crate) marker: Option<String>,
 }
 
 impl Committer {
@@ -51,6 +53,7 @@ impl Committer {
             tracker: Tracker::new(scratch),
             swept: None,
             history: None,
+            marker: None,
         }
     }
 
@@ -232,6 +235,7 @@ impl Committer {
             let mut metadata = has_changed.then(|| self.next_metadata(parent));
             if let Some(metadata) = &mut metadata {
                 table.add_snapshot(&mut draft, metadata, cut)?;
+                self.check_marker()?;
                 draft.check()?;
             }
             Ok(metadata)
@@ -259,6 +263,16 @@ impl Committer {
         self.commit_metadata(self.next_metadata(Parent::Head), table, retention)
     }
 
+    /// If a mount was gone during a write, the file is in the directory below it. The marker is
+    /// missing while the mount stays away, and the file is missing once it is back. The marker is
+    /// therefore checked between a write and the read that confirms it.
+    fn check_marker(&self) -> Outcome {
+        match &self.marker {
+            Some(id) => self.store.check_marker(id),
+            None => Ok(()),
+        }
+    }
+
     fn version(&self) -> i64 {
         self.head.as_ref().map_or(0, |head| head.version)
     }
@@ -282,6 +296,7 @@ impl Committer {
         // The files stay after a failure or a refusal: a repeated request is refused even if the
         // first one has committed.
         if self.store.commit(&head)? {
+            self.check_marker()?;
             self.head = Some(head);
             self.table = table;
         }
@@ -295,4 +310,46 @@ enum Parent {
     Head,
     /// The snapshot starts a new table, which replaces the one of the head.
     None,
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_store::Marker;
+    use ottla_store::fake::Fake;
+
+    use super::*;
+
+    #[test]
+    fn nothing_that_is_written_below_a_lost_mount_is_committed() {
+        // The mount is away either for the files of the snapshot, or from its version on.
+        for lost_at in ["put ", "create "] {
+            let fake = Fake::immediate("/tables");
+            Marker::tables("1").create(&fake.store("other")).unwrap();
+            let mount = fake.clone();
+            let store = fake.scripted_store("broker", move |request| {
+                let what = request.to_string();
+                if what.starts_with(lost_at) {
+                    mount.lock().faults.is_unmounted = true;
+                } else if what.starts_with("create ") {
+                    mount.lock().faults.is_unmounted = false;
+                }
+                None
+            });
+            let tables = Tables::new(store, "/tables");
+            let mut committer = Committer::new(&tables, "t", TopicId::default(), Path::new(""));
+            committer.marker = Some("1".to_owned());
+            let properties = Properties::new(Definition {
+                kind: "log".to_owned(),
+                format: "raw".to_owned(),
+            });
+            let table = Table::load(&committer.store, properties, None).unwrap();
+            let retention = Duration::from_secs(60);
+            let committed =
+                committer.commit_snapshot(table, Parent::None, None, retention, |_, _| Ok(true));
+            assert_eq!(committed.unwrap_err().reason, Reason::TableMarkerMissing);
+            assert!(committer.head().is_none());
+            fake.lock().faults.is_unmounted = false;
+            assert_eq!(committer.store.newest_version().unwrap(), None);
+        }
+    }
 }

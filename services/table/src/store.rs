@@ -190,6 +190,10 @@ impl TableStore {
         Ok(String::from_utf8_lossy(&start).contains(&head.table.to_string()))
     }
 
+    pub(crate) fn check_marker(&self, id: &str) -> Outcome {
+        self.tables.check_marker(id)
+    }
+
     /// Fails if a table without a version has had one. A new table would delete its files.
     pub(crate) fn check_is_new(&self) -> Outcome {
         let is_later = |name: &String| version_of(name) > Some(1);

@@ -70,6 +70,7 @@ impl Committing {
         shared.tables.check_marker(&marker)?;
         let known = self.committer.take();
         let mut committer = known.unwrap_or_else(|| self.new_committer(topic));
+        committer.marker = Some(marker.clone());
         let mut last = None;
         // A query that waits for a broker repeats its numbers.
         let watcher = |done: u64, total: u64| {
