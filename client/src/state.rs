@@ -107,15 +107,19 @@ pub fn positions_of(
             Err(error) => return Err(error.into()),
         };
         let mut answers = answers.into_iter();
-        for _ in some {
-            positions.push(match answers.next() {
-                Some(Ok(Answer::CutPosition(position))) => Ok(Some(position)),
-                Some(Err(Refusal::NotNow(why))) => Err(unreachable(why)),
-                _ => Ok(None),
-            });
-        }
+        positions.extend(some.iter().map(|_| position_in(answers.next())));
     }
     Ok(positions)
+}
+
+/// A broker that refuses a single partition does tell positions. `None` would say that it does not,
+/// and a link would then stop asking for the source's gaps.
+fn position_in(answer: Option<Result<Answer, Refusal>>) -> Outcome<Option<CutPosition>> {
+    match answer {
+        Some(Ok(Answer::CutPosition(position))) => Ok(Some(position)),
+        Some(Err(refusal)) => Err(StateError::Unreachable(refusal.to_string()).into()),
+        Some(Ok(_)) | None => Ok(None),
+    }
 }
 
 impl Brokers for Remote<'_> {
@@ -253,6 +257,25 @@ impl From<StateError> for Error {
             StateError::Refused { .. } | StateError::GivenUp | StateError::Client(_) => {
                 fault(Reason::StateRebuildFailed, ErrorKind::Other)
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_position_is_not_taken_for_a_broker_that_tells_none() {
+        assert!(matches!(position_in(None), Ok(None)));
+        for refusal in [
+            Refusal::NotNow("the leader has changed".to_owned()),
+            Refusal::Removed,
+            Refusal::Truncated,
+            Refusal::Failed("the log cannot be read".to_owned()),
+        ] {
+            let name = format!("{refusal:?}");
+            assert!(position_in(Some(Err(refusal))).is_err(), "{name}");
         }
     }
 }

@@ -100,6 +100,11 @@ fn ends_in_transaction(replica: &dyn Replica, bounds: &Bounds) -> Result<bool, R
         source::batches(replica, &tail, |batch| {
             is_found |= batch.is_transactional();
             Ok(())
+        })
+        .map_err(|refusal| match refusal {
+            // The bounds are outdated, but the latest position always exists.
+            Refusal::Removed => Refusal::NotNow("the log start offset has just moved".to_owned()),
+            other => other,
         })?;
     }
     Ok(is_found)
