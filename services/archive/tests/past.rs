@@ -522,6 +522,38 @@ fn a_mirror_that_is_behind_the_compaction_of_its_source_is_exact_at_the_time_of_
 }
 
 #[test]
+fn a_promoted_mirror_is_exact_if_it_reaches_the_cut_of_its_source_while_the_backup_runs() {
+    let backup_ms = CREATED_MS + 20;
+    // The second time is that of the log's own compaction, which has used the later records.
+    for (compacted_ms, is_exact) in [(CREATED_MS + 10, true), (backup_ms + 2, false)] {
+        let mut world = World::new(0);
+        for key in [1, 2, 3] {
+            world.append(0, None, What::Value(key));
+        }
+        world.logs[0].appends[1].is_compacted = true;
+        world.logs[0].compaction = WindowBound {
+            below: Offset(3),
+            cut: Offset(5),
+            time_ms: Some(compacted_ms),
+        };
+        // The backup also copies these records, which are from after its time.
+        world.now_ms = backup_ms;
+        for key in [4, 2] {
+            world.append(0, None, What::Value(key));
+        }
+        world.now_ms = backup_ms;
+        world.back_up();
+        let archived = Archived::open(world.catalog.clone()).unwrap();
+        let flaws = archived.cut(id(0), backup_ms).unwrap().flaws;
+        assert_eq!(flaws.is_empty(), is_exact, "{flaws:?}");
+        if is_exact {
+            let state = table(&archived, &At::Time(backup_ms)).unwrap();
+            assert_eq!(state, Table::from([(1, (0, 0)), (3, (0, 2))]));
+        }
+    }
+}
+
+#[test]
 fn without_append_times_the_timestamps_serve_and_the_answer_says_so() {
     let mut world = World {
         has_times: false,

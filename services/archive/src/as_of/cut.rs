@@ -367,8 +367,14 @@ fn flaws_of(
             }
             complete_from = offsets.end;
             // A mirror that is behind has not reached the cut of its source's compaction. As on its
-            // leader, the state at the backup's own time is what the log had then.
-            let is_behind = bound.cut.0 > log.marks.end && time_ms == Some(log.until_ms);
+            // leader, the state at the backup's own time is what the log had then. After a
+            // promotion, other records reach that offset, perhaps only while the backup runs. The
+            // time of a log's own compaction is never before the append time of its cut.
+            let end_then = match bound.time_ms {
+                Some(_) => basis.plain_end.unwrap_or(basis.end),
+                None => log.marks.end,
+            };
+            let is_behind = bound.cut.0 > end_then && time_ms == Some(log.until_ms);
             let is_early = (basis.whole_to() < bound.cut.0 && !is_behind)
                 || time_ms.is_some_and(|time_ms| Some(time_ms) < bound.time_ms);
             if is_early {
