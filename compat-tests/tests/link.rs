@@ -1477,10 +1477,25 @@ fn a_failback_does_not_resume_a_topic_that_has_grown_since_its_comparison() -> R
     let said = Vec::from_iter(lines).join("\n");
     let status = child.wait()?;
     grown?;
-    ensure!(is_waiting && !status.success(), "{said}");
-    ensure!(said.contains("s-0 has changed since"), "{said}");
-    ottla(a, &back)?;
-    soon_says(a, "consume set-aside-1.s -e", "late")
+    ensure!(is_waiting && status.success(), "{said}");
+    soon_says(a, "consume set-aside-1.s -e", "late")?;
+    soon_says(a, "consume s -e", "newer")
+}
+
+#[test]
+fn a_link_with_set_aside_resumes_a_copy_that_is_behind_its_source() -> Result<()> {
+    let (source, copy) = (Broker::start_ours(quick)?, Broker::start_ours(quick)?);
+    let (a, b) = (source.bootstrap(), copy.bootstrap());
+    let create = format!("link create l --from {a} --topics t --set-aside");
+    ottla(a, "topic create t -p 1; produce t first")?;
+    ottla(b, &create)?;
+    soon_says(b, "consume t -e", "first")?;
+    ottla(b, "link delete l")?;
+    ottla(a, "produce t second")?;
+    ottla(b, &create)?;
+    soon_says(b, "consume t -e", "second")?;
+    ensure!(!ottla(b, "topic list")?.contains("set-aside"));
+    Ok(())
 }
 
 #[test]

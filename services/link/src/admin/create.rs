@@ -48,23 +48,25 @@ pub fn create(
         theirs,
     };
     let existing = examine(&mut clusters, &link, set_aside)?;
-    protect_schemas(&link, &existing)?;
-    let objections = Vec::from_iter(existing.iter().flat_map(|one| one.objections.clone()));
-    if !objections.is_empty() && !set_aside {
-        let what =
-            "topics in this cluster have the same names as the source's, but different records";
-        return Err(
-            Error::new(Reason::LinkTopicDiverged, ErrorKind::Conflict, what)
-                .why(objections.join("\n")),
-        );
-    }
+    refuse_diverged(&link, &existing, set_aside)?;
     detach_unmatched(clusters.here, &link)?;
     stored::replace(clusters.here, name, &link.first_keys(), false)?;
-    if let Err(error) = begin(&mut clusters, &link, &existing) {
+    if let Err(error) = begin(&mut clusters, &link, &existing, set_aside) {
         stored::replace(clusters.here, name, &Keys::new(), false)?;
         return Err(error);
     }
     status(here, name)
+}
+
+/// Fails if a topic has diverged and may not be set aside.
+fn refuse_diverged(link: &Link, existing: &[Existing], set_aside: bool) -> Outcome {
+    protect_schemas(link, existing)?;
+    let objections = Vec::from_iter(existing.iter().flat_map(|one| one.objections.clone()));
+    if objections.is_empty() || set_aside {
+        return Ok(());
+    }
+    let what = "topics in this cluster have the same names as the source's, but different records";
+    Err(Error::new(Reason::LinkTopicDiverged, ErrorKind::Conflict, what).why(objections.join("\n")))
 }
 
 /// Fails if the link would replace the schemas of this cluster without naming their topic. Records
@@ -105,6 +107,7 @@ fn examine(clusters: &mut ClusterPair<'_>, link: &Link, set_aside: bool) -> Outc
     let mut existing = Vec::new();
     for name in names {
         let id = clusters.theirs.topics[&name].id;
+        let is_copy = marks.get(&name) == Some(&mark(&link.name, id));
         let why = match marks.get(&name) {
             Some(mark) if !is_orphan(mark) => match link_of(mark) {
                 Some(other) => format!("it belongs to link \"{other}\""),
@@ -114,6 +117,7 @@ fn examine(clusters: &mut ClusterPair<'_>, link: &Link, set_aside: bool) -> Outc
             Some(old) if !set_aside && link_of(old).is_some_and(|of| mark(of, id) == *old) => {
                 existing.push(Existing {
                     name,
+                    is_copy,
                     ..Existing::default()
                 });
                 continue;
@@ -124,7 +128,8 @@ fn examine(clusters: &mut ClusterPair<'_>, link: &Link, set_aside: bool) -> Outc
                     .to_owned()
             }
             _ => {
-                existing.push(clusters.compare(&name, !marks.contains_key(&name))?);
+                let topic = clusters.compare(&name, !marks.contains_key(&name))?;
+                existing.push(Existing { is_copy, ..topic });
                 continue;
             }
         };
@@ -151,7 +156,12 @@ fn detach_unmatched(here: &mut Cluster, link: &Link) -> Outcome {
     Ok(())
 }
 
-fn begin(clusters: &mut ClusterPair<'_>, link: &Link, existing: &[Existing]) -> Outcome {
+fn begin(
+    clusters: &mut ClusterPair<'_>,
+    link: &Link,
+    existing: &[Existing],
+    set_aside: bool,
+) -> Outcome {
     let round = fresh_round(clusters.here, &link.name)?;
     if let Some(cause) = round.last_error.filter(|_| !round.has_reached_source) {
         let what = format!(
@@ -163,6 +173,19 @@ fn begin(clusters: &mut ClusterPair<'_>, link: &Link, existing: &[Existing]) -> 
         );
     }
     for topic in existing {
+        let mut again = None;
+        if topic.objections.is_empty() && !topic.own_from.is_empty() && !topic.is_copy {
+            again = clusters.freeze(topic, &link.name)?;
+        }
+        if let Err(error) = refuse_diverged(link, again.as_slice(), set_aside) {
+            clusters.here.log_notice(&format!(
+                "topic \"{}\" has changed since it was compared, and stays read-only; `ottla link \
+                 promote {}+new --now` makes it writable",
+                topic.name, link.name
+            ));
+            return Err(error);
+        }
+        let topic = again.as_ref().unwrap_or(topic);
         let id = clusters.theirs.topics[&topic.name].id;
         if topic.objections.is_empty() {
             clusters.resume(topic, mark(&link.name, id))?

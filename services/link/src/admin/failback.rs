@@ -38,6 +38,9 @@ pub(super) struct Existing {
     pub(super) own_from: Vec<i64>,
     /// Whether the comparison has found records in this cluster's topic.
     pub(super) has_records: bool,
+    /// Whether the topic already has the link's mark. The link then appends to it as soon as it
+    /// exists, and checks by itself that the source continues it.
+    pub(super) is_copy: bool,
 }
 
 impl ClusterPair<'_> {
@@ -77,6 +80,7 @@ impl ClusterPair<'_> {
             objections,
             own_from,
             has_records,
+            is_copy: false,
         })
     }
 
@@ -125,20 +129,30 @@ impl ClusterPair<'_> {
         })
     }
 
-    /// Marks the topic as a copy of the link, unless its end has moved since the comparison. A
-    /// producer moves it, and so does a new leader that has records which its predecessor lacked.
-    /// If that happens after this check, the copier detects it and stops.
-    pub(super) fn resume(&mut self, topic: &Existing, mark: String) -> Outcome {
+    /// Makes the topic read-only, and compares it again if its end has moved since the comparison.
+    /// A producer moves it, and so does a new leader that has records which its predecessor lacked.
+    pub(super) fn freeze(&mut self, topic: &Existing, link: &str) -> Outcome<Option<Existing>> {
         let name = &topic.name;
+        // No link can have this name, so nothing is copied yet, and no link reports a stop.
+        set_mark(self.here, name, unproven_mark(&format!("{link}+new")))?;
         for (index, compared_to) in (0..).zip(&topic.own_from) {
             let at = (name.clone(), index);
+            // Waits until the leader refuses producers. A user who may not write to copies cannot
+            // ask, and relies on the copier to detect a later record.
+            match end_of(self.here, &at) {
+                Err(error) if error.kind != ErrorKind::AccessDenied => return Err(error),
+                _ => {}
+            }
             let ours = fetch_when_committed(self.here, &at, self.ours.topics[name].id)?;
             if ours.high_watermark != *compared_to {
-                let what = format!("{name}-{index} has changed since it was compared");
-                let error = Error::new(Reason::LinkTopicInUse, ErrorKind::Conflict, what);
-                return Err(error.hint("stop its producers, and run the command again"));
+                return self.compare(name, false).map(Some);
             }
         }
+        Ok(None)
+    }
+
+    /// Marks the topic as a copy of the link.
+    pub(super) fn resume(&mut self, topic: &Existing, mark: String) -> Outcome {
         set_mark(self.here, &topic.name, mark)?;
         self.here.log_notice(&format!(
             "topic \"{}\" is now read-only, and copying resumes at its end",
