@@ -70,6 +70,14 @@ impl Copier {
         let end = self.states[at].end;
         let range = match fetched {
             Err(error) if error.reason == Reason::SourceEndsEarlier => {
+                let known = self.run.note(at, |one| one.checked).flatten();
+                let copy = known.or_else(|| saved_check(link, at, topic));
+                let checked_in = copy.and_then(|copy| copy.checked_in);
+                let epochs = self.epochs_at_source(link, layout, at)?;
+                if may_be_replaced(leader, checked_in, &epochs) {
+                    let cause = "the leader at the source may have been replaced";
+                    return Err(CheckFailure(retrying(cause)));
+                }
                 return self.stop_truncated(at, topic, "ends");
             }
             other => other?,
@@ -139,6 +147,22 @@ impl Copier {
             self.check_compaction(link, at, topic, &range)?;
         }
         Ok(self.without_deleted(at, topic, range))
+    }
+
+    /// Returns the partition's leader epoch as each broker of the source knows it, or `None` for a
+    /// broker that does not say.
+    fn epochs_at_source(&self, link: &Link, layout: &Layout, at: &At) -> Outcome<Vec<Option<i32>>> {
+        let options = self.run.node.source_options(link)?;
+        let ask = |address: &String| {
+            let mut options = options.clone();
+            options.bootstrap = vec![address.clone()];
+            let mut source = Cluster::connect(options).ok()?;
+            let names = std::slice::from_ref(&at.0);
+            let seen = Layout::from(source.metadata(Some(names), false).ok()?);
+            let leader = seen.topics.get(&at.0)?.partitions.get(&at.1)?;
+            (seen.cluster_id == layout.cluster_id).then_some(leader.epoch)
+        };
+        Ok(layout.addresses.iter().map(ask).collect())
     }
 
     /// Removes the records that the source has deleted from the first batch, unless the copy is
@@ -595,6 +619,20 @@ impl Copier {
     }
 }
 
+/// Whether a leader may have a successor. A broker that is cut off from its controller still calls
+/// itself the leader, and its log ends early. An epoch below `checked_in` does not prove that,
+/// because a source that is put back to a snapshot has one too, so the other brokers decide.
+fn may_be_replaced(
+    leader: Leader,
+    checked_in: Option<LeaderEpoch>,
+    epochs: &[Option<i32>],
+) -> bool {
+    let is_older = leader.epoch >= 0 && Some(LeaderEpoch(leader.epoch)) < checked_in;
+    epochs
+        .iter()
+        .any(|known| known.map_or(is_older, |epoch| epoch > leader.epoch))
+}
+
 /// Returns the part of a partition's metadata keys that follows their prefix.
 fn key_of(at: &At, topic: &LocalTopic) -> String {
     format!("{}.{}", topic.id, at.1)
@@ -662,6 +700,23 @@ fn batch_at(cluster: &mut Cluster, broker: i32, at: &At, offset: i64) -> Outcome
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_short_log_is_no_truncation_while_its_leader_may_have_a_successor() {
+        let leader = Leader {
+            broker: 1,
+            epoch: 3,
+        };
+        let waits = |checked_in, other| {
+            may_be_replaced(leader, Some(LeaderEpoch(checked_in)), &[Some(3), other])
+        };
+        assert!(waits(3, Some(4)));
+        assert!(waits(4, None));
+        assert!(!waits(3, None));
+        assert!(!waits(3, Some(2)));
+        // The source was put back to a snapshot.
+        assert!(!waits(4, Some(3)));
+    }
 
     #[test]
     fn a_log_start_offset_is_stored_once_when_only_the_copy_has_records_left() {
