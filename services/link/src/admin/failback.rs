@@ -251,6 +251,8 @@ fn ask<T>(
             Err(error)
                 if (error.is_retriable() || error.reason == Reason::MirrorWriteRefused)
                     && backoff.wait() => {}
+            // A last append has moved the end that `end_of` has read.
+            Err(error) if error.reason == Reason::MirrorEndMismatch && backoff.wait() => {}
             answer => return answer,
         }
     }
@@ -371,9 +373,23 @@ fn first_open_transaction_offset(here: &mut Cluster, at: &At, shared: Range<i64>
         .max(shared.start))
 }
 
+/// Returns the end of a mirror partition. Only a mirror accepts the empty range there, so no
+/// producer can append any more.
 fn end_of(here: &mut Cluster, at: &At) -> Outcome<i64> {
     ask(here, at, |here, leaders| {
-        here.mirror_ends(leaders, &[at.clone()].into())
+        let ends = here.mirror_ends(leaders, &[at.clone()].into());
+        let Some(&Ok(end)) = ends.get(at) else {
+            return ends;
+        };
+        let empty = BatchRange {
+            from: end,
+            end,
+            high_watermark: end,
+            ..BatchRange::default()
+        };
+        let written = here.write_ranges(leaders, &[(at.clone(), empty)].into());
+        let written = written.into_iter();
+        written.map(|(at, one)| (at, one.map(|()| end))).collect()
     })
 }
 
