@@ -225,11 +225,14 @@ impl Job<'_> {
                 (self.notify)(Event::Missing(error.what));
                 Ok(lost)
             }
-            pieces => pieces?.into_iter().map(|piece| self.range(piece)).collect(),
+            pieces => {
+                let range = |piece| self.range(piece, object.name.offsets.start);
+                pieces?.into_iter().map(range).collect()
+            }
         }
     }
 
-    fn range(&self, mut piece: Piece) -> Outcome<BatchRange> {
+    fn range(&self, mut piece: Piece, object_start: i64) -> Outcome<BatchRange> {
         let Log { offsets, torn, .. } = self.log;
         // The records that the source had deleted by the time of the copy are restored here, so the
         // deletion does not apply.
@@ -238,11 +241,8 @@ impl Job<'_> {
         {
             append_metadata.deletion = WindowBound::default();
         }
-        // A log may start inside a batch. The earlier objects or holes cover the offsets before
-        // that start, with other records if the log is a mirror whose source was truncated.
-        if piece.log_start == piece.offsets.start && piece.log_start > offsets.start {
-            let start = Offset(piece.log_start);
-            piece.batches = starting_at(&piece.batches, start).map_err(not_built)?;
+        if piece.offsets.start > offsets.start {
+            piece.batches = readable_batches(&piece, object_start)?;
         }
         if torn
             .iter_from(piece.offsets.start)
@@ -259,6 +259,22 @@ impl Job<'_> {
         }
         Ok(crate::format::batch_range(piece))
     }
+}
+
+/// Removes the records before the log start offset, which may lie inside a batch. The earlier
+/// objects or holes cover those offsets, with other records if the log or its source was truncated.
+///
+/// A tier's object does not record the log start offset, but it begins inside a batch only there.
+/// Any other overlap is kept, so that the broker refuses it.
+fn readable_batches(piece: &Piece, object_start: i64) -> Outcome<Bytes> {
+    let start = match piece.log_start < 0 {
+        true => object_start,
+        false => piece.log_start,
+    };
+    if start != piece.offsets.start {
+        return Ok(piece.batches.clone());
+    }
+    starting_at(&piece.batches, Offset(start)).map_err(not_built)
 }
 
 /// Removes the records at or after `end`. A cut by record timestamps may lie inside the last batch.
@@ -330,4 +346,35 @@ fn with_aborts(bytes: &[u8], torn: &Offsets) -> Outcome<Bytes> {
         out.extend_from_slice(abort.bytes());
     }
     Ok(out.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_records_before_a_log_start_are_removed_from_a_batch() {
+        let mut batch = BatchBuilder::new().base_offset(Offset(123));
+        for timestamp in 0..3 {
+            batch.append(timestamp, None, None, &[]);
+        }
+        let bytes = Bytes::copy_from_slice(batch.build().unwrap().bytes());
+        let kept = |log_start: i64, object_start: i64| {
+            let piece = Piece {
+                offsets: 125..126,
+                log_start,
+                append_metadata: None,
+                batches: bytes.clone(),
+            };
+            let rest = readable_batches(&piece, object_start).unwrap();
+            let header = *batches(&rest).next().unwrap().header();
+            (header.base_offset.0, header.record_count)
+        };
+        assert_eq!(kept(125, 125), (125, 1));
+        // A tier's object has a negative nonce in place of the log start offset.
+        assert_eq!(kept(-7, 125), (125, 1));
+        // These objects overlap an earlier one that ends inside the batch.
+        assert_eq!(kept(-7, 123), (123, 3));
+        assert_eq!(kept(100, 125), (123, 3));
+    }
 }
