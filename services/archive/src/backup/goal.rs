@@ -43,6 +43,8 @@ pub struct Goal {
     pub(crate) hidden: BTreeSet<TopicId>,
     /// The bounds of each log when its end offset was read.
     pub(super) bounds: BTreeMap<(TopicId, i32), Bounds>,
+    /// How far each mirror's leader was compacted when the copy was complete.
+    pub(super) compacted_after_copy: BTreeMap<(TopicId, i32), i64>,
     pub(super) link_gaps: BTreeMap<(TopicId, i32), Vec<LinkGap>>,
     /// The leader epochs just after the end offsets were read. No record of the backup is of a
     /// later epoch.

@@ -190,7 +190,7 @@ impl Goal {
         let is_mirror = now
             .leader_epoch
             .is_some_and(|epoch| LeaderEpoch(epoch).is_of_mirror());
-        let is_by_mirror = is_mirror && range.offsets.start < self.cleaned_to(task.of());
+        let is_by_mirror = is_mirror && range.offsets.start < self.cleaned_to(task.of(), range);
         let is_later = range.bound.time_ms > Some(self.manifest.time_ms)
             || (is_by_mirror && range.bound.cut.0 > now.end);
         is_later && now.needs(&range.offsets)
@@ -210,6 +210,9 @@ impl Goal {
                 if let Some(bounds) = self.bounds.get_mut(&(topic.id, partition)) {
                     bounds.cleaned_to = bounds.cleaned_to.max(latest.cleaned_to);
                     bounds.held_from = latest.held_from;
+                    let compacted_to = bounds.compacted_to.max(latest.compacted_to);
+                    let of = (topic.id, partition);
+                    self.compacted_after_copy.insert(of, compacted_to);
                 }
             }
         }
@@ -259,14 +262,15 @@ impl Goal {
             None => from == 0 && task.topic_id.created_ms() > Some(since_ms),
         };
         // The other gaps that compaction has left in a mirror are those of its source.
-        let own_to = match was_mirror || now.leader_epoch.is_some_and(is_of_mirror) {
-            true => self.cleaned_to(of),
+        let has_gaps_of_source = was_mirror || now.leader_epoch.is_some_and(is_of_mirror);
+        let own_to = |range: &CompactedRange| match has_gaps_of_source {
+            true => self.cleaned_to(of, range),
             false => i64::MAX,
         };
         let mut found = Vec::new();
         if facts.held_since_ms.is_some_and(is_held) && is_held_there {
             for range in compacted {
-                let offsets = range.offsets.start.max(from)..range.offsets.end.min(own_to);
+                let offsets = range.offsets.start.max(from)..range.offsets.end.min(own_to(range));
                 found.push(self.missed(task, offsets, MissedCause::Compacted));
             }
         }
@@ -341,9 +345,15 @@ impl Goal {
         self.bounds.get(&of).map_or(0, |bounds| bounds.compacted_to)
     }
 
-    /// Returns the offset below which the partition's leader has compacted its log itself.
-    fn cleaned_to(&self, of: (TopicId, i32)) -> i64 {
-        self.bounds.get(&of).map_or(0, |bounds| bounds.cleaned_to)
+    /// Returns the offset below which this cluster, and not only a mirror's source, has compacted
+    /// `range`. The source's compaction reaches a follower through the leader, so a replica that is
+    /// compacted further than the leader has done that itself.
+    fn cleaned_to(&self, of: (TopicId, i32), range: &CompactedRange) -> i64 {
+        let below = range.bound.below.0;
+        match self.compacted_after_copy.get(&of) {
+            Some(on_leader) if *on_leader < below => below,
+            _ => self.bounds.get(&of).map_or(0, |bounds| bounds.cleaned_to),
+        }
     }
 
     pub(super) fn is_compacted(&self, task: &Task) -> bool {

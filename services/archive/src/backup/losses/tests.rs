@@ -183,3 +183,52 @@ fn a_mirror_overtakes_a_backup_only_by_its_own_compaction_with_later_records() {
     assert!(!is_overtaken(4, 4), "the backup has the later records");
     assert!(!is_overtaken(0, 5), "only the source has compacted");
 }
+
+#[test]
+fn a_mirror_misses_what_the_copied_follower_has_compacted_beyond_its_leader() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = Store::open(directory.path().to_str().unwrap(), &[]).unwrap();
+    let catalog = Catalog::open_for(store, "cluster").unwrap();
+    let id = uuid::Builder::from_unix_timestamp_millis(1000, &[0; 10]);
+    let task = Task {
+        topic: "t".to_owned(),
+        topic_id: TopicId(id.into_uuid()),
+        partition: 0,
+        replica: None,
+        end: 8,
+    };
+    let facts = BrokerFacts {
+        held_since_ms: Some(0),
+        is_by_command: false,
+        starts: BTreeMap::from([(task.of(), 0)]),
+    };
+    // The leader has compacted below offset 2 itself, and the copied replica lacks records below 6.
+    let missed = |on_leader: Option<i64>| {
+        let bounds = Bounds {
+            cleaned_to: 2,
+            ..Bounds::default()
+        };
+        let goal = Goal {
+            manifest: backup(task.topic_id, TIME_MS, 0, 0..8),
+            bounds: BTreeMap::from([(task.of(), bounds)]),
+            compacted_after_copy: BTreeMap::from_iter(on_leader.map(|it| (task.of(), it))),
+            ..Goal::default()
+        };
+        let mut now = goal.manifest.topics[0].offsets(0);
+        now.leader_epoch = Some(LeaderEpoch::FIRST_OF_MIRROR.0);
+        let bound = WindowBound {
+            below: Offset(6),
+            ..WindowBound::default()
+        };
+        let offsets = 0..6;
+        let compacted = [CompactedRange { offsets, bound }];
+        let found = goal.losses(&catalog, &task, None, now, &facts, &compacted);
+        let mut found = found.unwrap();
+        found.retain(|it| !it.offsets.is_empty());
+        Vec::from_iter(found.into_iter().map(|it| (it.offsets, it.cause)))
+    };
+    assert_eq!(missed(Some(2)), [(0..6, MissedCause::Compacted)]);
+    // The source may have compacted the rest.
+    assert_eq!(missed(Some(6)), [(0..2, MissedCause::Compacted)]);
+    assert_eq!(missed(None), [(0..2, MissedCause::Compacted)]);
+}
