@@ -28,7 +28,8 @@ const NEW_LEADER_WAIT: Duration = Duration::from_secs(5);
 impl Goal {
     /// Chooses a new generation for the partitions that need one, and leaves out the topics that
     /// cannot continue. With `checks_all`, it also checks the partitions whose epoch is the same.
-    /// `unsafe_epochs` has the last election of each partition that is known to have been unsafe.
+    /// `unsafe_epochs` has the last unsafe election of each partition as the caller knows it,
+    /// because a leader of an earlier release does not send it.
     pub(crate) fn check_continuity(
         &mut self,
         cluster: &mut Cluster,
@@ -93,10 +94,8 @@ impl Goal {
             if generation != before.generation {
                 self.renewed.insert(task.of(), generation);
             }
-            let was_unsafe = before.leader_epoch < unsafe_epochs.get(&task.of()).copied();
-            if was_unsafe {
-                self.in_doubt.insert(task.of());
-            }
+            let known = unsafe_epochs.get(&task.of()).copied();
+            let was_unsafe = self.note_unsafe_election(task.of(), before, known);
             // In all other cases, the log has been shown to continue the last backup.
             if has_new_epoch(task)
                 && before.leader_epoch.is_some()
@@ -114,6 +113,22 @@ impl Goal {
             }
         }
         Ok(())
+    }
+
+    /// Puts a partition in doubt if its leader or the caller knows of an unsafe election since its
+    /// last backup. Returns whether that is so.
+    fn note_unsafe_election(
+        &mut self,
+        of: (TopicId, i32),
+        before: PartitionOffsets,
+        known: Option<i32>,
+    ) -> bool {
+        let of_leader = self.bounds[&of].unsafe_epoch.map(|epoch| epoch.0);
+        let was_unsafe = before.leader_epoch < known.max(of_leader);
+        if was_unsafe {
+            self.in_doubt.insert(of);
+        }
+        was_unsafe
     }
 
     /// Returns the partitions whose bounds may be of another epoch than their last backup.
@@ -385,6 +400,31 @@ mod tests {
     use super::*;
     use crate::backup::goal::marks;
     use crate::format::Topic;
+
+    #[test]
+    fn a_backup_by_command_learns_of_an_unsafe_election_from_the_leader() {
+        let of = (TopicId::default(), 0);
+        for (backup_epoch, of_leader, known, expected) in [
+            (None, Some(2), None, true),
+            (Some(0), Some(2), None, true),
+            (Some(0), None, Some(2), true),
+            (Some(2), Some(2), None, false),
+            (None, None, None, false),
+        ] {
+            let bounds = Bounds {
+                unsafe_epoch: of_leader.map(LeaderEpoch),
+                ..Bounds::default()
+            };
+            let before = PartitionOffsets {
+                leader_epoch: backup_epoch,
+                ..PartitionOffsets::default()
+            };
+            let mut goal = Goal::default();
+            goal.bounds.insert(of, bounds);
+            assert_eq!(goal.note_unsafe_election(of, before, known), expected);
+            assert_eq!(goal.in_doubt.contains(&of), expected);
+        }
+    }
 
     #[test]
     fn an_election_while_the_bounds_are_read_puts_the_last_backup_in_doubt() {
