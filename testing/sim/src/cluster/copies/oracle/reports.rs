@@ -181,11 +181,17 @@ impl Oracle {
     }
 
     /// Whether each table in the problem fails only because its topic's link has stopped, which may
-    /// leave the mirror with parts of transactions.
+    /// leave the mirror with parts of transactions. Compaction may have passed the last time at
+    /// which they were whole.
     fn waits_for_stopped_links(&self, health: &Health, problem: &Problem) -> bool {
         let waits = |text: &String| {
             let name = text.split(':').next().unwrap_or_default();
-            text.contains("no running link has shown that this copy has whole transactions")
+            let is_compacted = self.find_topic(name).unwrap_or_default().is_compacted;
+            let has_no_time =
+                text.contains("no running link has shown that this copy has whole transactions");
+            let is_too_old =
+                text.contains("the last time at which this copy had whole transactions cannot be");
+            (has_no_time || (is_compacted && is_too_old))
                 && self.has_stopped(health, CopyKind::Link, name)
         };
         !problem.of.is_empty() && problem.of.iter().all(waits)

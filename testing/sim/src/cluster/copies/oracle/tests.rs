@@ -214,6 +214,13 @@ fn a_table_of_a_mirror_may_wait_for_whole_transactions_only_while_its_link_has_s
     assert_eq!(check(vec![link(), table(waits)]), Ok(()));
     assert_finds(check(vec![table(waits)]), "still reports");
     assert_finds(check(vec![link(), table("timed out")]), "still reports");
+
+    let too_old = "the last time at which this copy had whole transactions cannot be rebuilt";
+    assert_finds(check(vec![link(), table(too_old)]), "still reports");
+    oracle.topics[0].is_compacted = true;
+    let check = |problems: Vec<Problem>| oracle.check_health(&Health::new(Side::West, problems));
+    assert_eq!(check(vec![link(), table(too_old)]), Ok(()));
+    assert_finds(check(vec![table(too_old)]), "still reports");
 }
 
 #[test]
