@@ -15,7 +15,7 @@ use super::log::{Log, among};
 use super::reading::{ArchiveReader, layout};
 use super::{Archived, Watch, failed, time_of};
 use crate::catalog::{Cause, Hole, Part};
-use crate::format::Topic;
+use crate::format::{PartitionOffsets, Topic};
 
 pub(super) struct CutFinder<'a> {
     archived: &'a Archived,
@@ -145,10 +145,14 @@ impl<'a> CutFinder<'a> {
     /// before `time_ms` and `next`. Nothing records when that happened, or what the log had until
     /// then. Without an election, a new generation is due to compaction, which has its own flaws.
     fn truncations(&self, next: &Topic, time_ms: i64) -> Result<Vec<Flaw>, StateError> {
-        if time_ms >= next.until_ms || next.partitions.iter().all(|it| it.generation == 0) {
+        let is_original = |it: &PartitionOffsets| it.generation == 0 && it.leader_epoch <= Some(0);
+        if time_ms >= next.until_ms || next.partitions.iter().all(is_original) {
             return Ok(Vec::new());
         }
-        let earlier = self.backups.catalog.last_intact(time_ms).map_err(failed)?;
+        let catalog = self.backups.catalog;
+        let earlier = catalog.last_intact(next.until_ms - 1).map_err(failed)?;
+        // `next` has begun no generation if it ran at the same time as the backup that found this.
+        let has_diverged = earlier.diverged.contains(&next.id);
         let last = earlier.topics.into_iter().find(|one| one.id == next.id);
         let to = time_text(next.until_ms);
         let when = match &last {
@@ -162,7 +166,8 @@ impl<'a> CutFinder<'a> {
         let is_broken = |partition: &i32| {
             let old = last.offsets(*partition);
             let new = next.offsets(*partition);
-            old.generation != new.generation && old.leader_epoch != new.leader_epoch
+            (has_diverged || old.generation != new.generation)
+                && old.leader_epoch != new.leader_epoch
         };
         let flaw = |partition| Flaw {
             partition,
@@ -398,4 +403,57 @@ fn flaws_of(
         }
     }));
     Ok((flaws, complete_from))
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_store::Store;
+
+    use super::*;
+    use crate::catalog::Catalog;
+    use crate::format::Manifest;
+
+    fn backup(time_ms: i64, epoch: i32) -> Manifest {
+        let topic = Topic {
+            name: "t".to_owned(),
+            since_ms: 1000,
+            until_ms: time_ms,
+            partitions: vec![PartitionOffsets {
+                leader_epoch: Some(epoch),
+                ..PartitionOffsets::default()
+            }],
+            ..Topic::default()
+        };
+        Manifest {
+            time_ms,
+            topics: vec![topic],
+            ..Manifest::default()
+        }
+    }
+
+    #[test]
+    fn a_truncation_that_only_a_concurrent_backup_has_found_refuses_the_times_around_it() {
+        for has_diverged in [false, true] {
+            let directory = tempfile::tempdir().unwrap();
+            let store = Store::open(directory.path().to_str().unwrap(), &[]).unwrap();
+            let catalog = Catalog::open_for(store, "cluster").unwrap();
+            catalog.publish(backup(1000, 0)).unwrap();
+            catalog.publish(backup(3000, 2)).unwrap();
+            let next = backup(3000, 2).topics.remove(0);
+            let mut slow = Manifest {
+                time_ms: 2000,
+                ..Manifest::default()
+            };
+            slow.diverged.extend(has_diverged.then_some(next.id));
+            catalog.publish(slow).unwrap();
+            let archived = Archived::open(catalog).unwrap();
+            let finder = CutFinder::new(&archived, &next, &|_| true);
+            for time_ms in [1500, 2000, 2500] {
+                let flaws = finder.truncations(&next, time_ms).unwrap();
+                let between_ms = flaws.first().and_then(|flaw| flaw.between_ms);
+                assert_eq!(between_ms, has_diverged.then_some((1000, 3000)));
+            }
+            assert!(finder.truncations(&next, 3000).unwrap().is_empty());
+        }
+    }
 }
