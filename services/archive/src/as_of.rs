@@ -27,7 +27,7 @@ use ottla_state::topic::{ResolvedCut, Window};
 use ottla_state::{At, StateError};
 
 use crate::catalog::{Catalog, Pruned};
-use crate::format::Topic;
+use crate::format::{Manifest, Topic};
 use cache::ObjectCache;
 use cut::CutFinder;
 pub use reading::ArchiveReader;
@@ -60,9 +60,40 @@ pub struct TopicCut {
     pub flaws: Vec<(i32, String)>,
 }
 
+/// The objects of a partition that an earlier backup has checked.
+pub(crate) struct Checked {
+    pub(crate) below: i64,
+    /// The highest cut that a compaction of these objects may have. They are checked again if the
+    /// log has reached records below it that the backup's state does not include.
+    pub(crate) cut: i64,
+}
+
 impl Archived {
     pub fn open(catalog: Catalog) -> Outcome<Archived> {
         Archived::on(Arc::new(ObjectCache::new(catalog, cache::CACHE_BYTES)))
+    }
+
+    /// Opens the archive as it will be once `manifest` is published.
+    pub(crate) fn with_backup(catalog: Catalog, manifest: &Manifest) -> Archived {
+        Archived {
+            cache: Arc::new(ObjectCache::new(catalog, cache::CACHE_BYTES / 8)),
+            topics: manifest.topics.clone(),
+            pruned: Pruned::default(),
+        }
+    }
+
+    /// Returns why a restore would refuse the time of the topic's backup because of compaction.
+    /// Lost objects do not count, because a later time would lack them too.
+    pub(crate) fn refusal(
+        &self,
+        topic: &Topic,
+        checked: &[Checked],
+    ) -> Result<Option<String>, StateError> {
+        let mut finder = CutFinder::new(self, topic, &|_| true);
+        finder.checked = checked;
+        let flaws = finder.by_time(topic.until_ms)?.flaws;
+        let flaw = flaws.into_iter().find(|flaw| flaw.is_compacted);
+        Ok(flaw.map(|flaw| format!("in partition {}, {}", flaw.partition, flaw.why)))
     }
 
     fn on(cache: Arc<ObjectCache>) -> Outcome<Archived> {

@@ -13,7 +13,7 @@ use ottla_state_engine::partition::{commits, cut_by_stamps};
 use super::backups::{Backups, deletion};
 use super::log::{Log, among};
 use super::reading::{ArchiveReader, layout};
-use super::{Archived, Watch, failed, time_of};
+use super::{Archived, Checked, Watch, failed, time_of};
 use crate::catalog::{Cause, Hole, Part};
 use crate::format::{PartitionOffsets, Topic};
 
@@ -21,6 +21,8 @@ pub(super) struct CutFinder<'a> {
     archived: &'a Archived,
     pub(super) backups: Backups<'a>,
     watch: Watch<'a>,
+    /// For each partition, the objects that need no check. A read checks all of them.
+    pub(super) checked: &'a [Checked],
 }
 
 pub(super) struct FoundCut {
@@ -33,6 +35,7 @@ pub(super) struct FoundCut {
 pub(super) struct Flaw {
     pub(super) partition: i32,
     pub(super) offsets: Range<i64>,
+    pub(super) is_compacted: bool,
     /// For a flaw caused by compaction: states from this time on do not need the removed records.
     pub(super) until_ms: Option<i64>,
     /// For a log that may have been truncated: the times of the backups before and after.
@@ -49,6 +52,7 @@ impl<'a> CutFinder<'a> {
                 last,
             },
             watch,
+            checked: &[],
         }
     }
 
@@ -172,6 +176,7 @@ impl<'a> CutFinder<'a> {
         let flaw = |partition| Flaw {
             partition,
             offsets: 0..0,
+            is_compacted: false,
             until_ms: None,
             between_ms: Some((last.until_ms, next.until_ms)),
             why: format!("the log may have been truncated {when}, so choose a backup's own time"),
@@ -306,7 +311,13 @@ impl<'a> CutFinder<'a> {
     ) -> Result<FoundCut, StateError> {
         let mut flaws = Vec::new();
         for ((partition, basis), reach) in (0..).zip(&cut.bases).zip(reaches) {
-            let find = |log: &Log<'_>| flaws_of(log, partition, basis, *reach, cut.time_ms);
+            let end = topic.offsets(partition).end;
+            let from = match self.checked.get(partition as usize) {
+                Some(checked) if checked.cut.min(end) <= basis.whole_to() => checked.below,
+                _ => 0,
+            };
+            let within = basis.start.max(from)..*reach;
+            let find = |log: &Log<'_>| flaws_of(log, partition, basis, &within, cut.time_ms);
             let (its_flaws, complete_from) = self.in_log(&topic, partition, find)?;
             flaws.extend(its_flaws);
             cut.complete_from.0.push(complete_from);
@@ -330,25 +341,26 @@ fn undecided_commit(partition: i32) -> Flaw {
     Flaw {
         partition,
         offsets: 0..0,
+        is_compacted: false,
         until_ms: None,
         between_ms: None,
         why: "a commit may have been in progress, and an object from that time is lost".to_owned(),
     }
 }
 
-/// Returns the ranges of records that the partition's cut needs and the archive lacks, and the
-/// offset from which no record of the cut has been removed.
+/// Returns the ranges `within` that the partition's cut needs and the archive lacks, and the offset
+/// from which no record of the cut has been removed.
 fn flaws_of(
     log: &Log<'_>,
     partition: i32,
     basis: &Basis,
-    reach: i64,
+    within: &Range<i64>,
     time_ms: Option<i64>,
 ) -> Result<(Vec<Flaw>, i64), Refusal> {
     let mut complete_from = basis.start;
     let mut flaws = Vec::new();
     let mut compacted = None::<(Range<i64>, Option<i64>)>;
-    for part in among(&log.parts()?, &(basis.start..reach)) {
+    for part in among(&log.parts()?, within) {
         let Some(summary) = log.summary(part)? else {
             let hole = match part {
                 Part::Hole(hole) => hole.clone(),
@@ -361,13 +373,14 @@ fn flaws_of(
                 partition,
                 why: hole.to_string(),
                 offsets: hole.offsets,
+                is_compacted: false,
                 until_ms: None,
                 between_ms: None,
             });
             continue;
         };
         for (offsets, bound) in &summary.compacted {
-            if offsets.start >= reach || offsets.end <= basis.start {
+            if offsets.start >= within.end || offsets.end <= basis.start {
                 continue;
             }
             complete_from = offsets.end;
@@ -397,6 +410,7 @@ fn flaws_of(
         Flaw {
             partition,
             offsets,
+            is_compacted: true,
             until_ms,
             between_ms: None,
             why,

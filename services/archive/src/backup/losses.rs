@@ -18,8 +18,8 @@ use ottla_state::topic::Horizon;
 use ottla_storage::log::WindowBound;
 
 use super::undecided::OpenTransactions;
-use super::{Goal, Task, deletes_own_records, unfinished};
-use crate::as_of::Archived;
+use super::{Goal, Task, deletes_own_records, incomplete, unfinished};
+use crate::as_of::{Archived, Checked};
 use crate::catalog::{Catalog, Cause, Part, arrange, unless_damaged};
 use crate::format::{Manifest, Missed, MissedCause, PartitionOffsets, Topic};
 use crate::parallel::in_parallel;
@@ -56,20 +56,28 @@ impl Goal {
         facts: &BrokerFacts,
     ) -> Outcome<bool> {
         self.reread_mirrors(cluster)?;
+        self.check_objects(catalog, facts)
+    }
+
+    fn check_objects(&mut self, catalog: &Catalog, facts: &BrokerFacts) -> Outcome<bool> {
         let last = catalog.last_intact(self.manifest.time_ms)?;
         self.find_restorable_ends(catalog, &last)?;
         let recorded = last.missed;
         let last = BTreeMap::from_iter(last.topics.iter().map(|topic| (topic.id, topic)));
         let marks = self.manifest.partition_offsets();
         let tasks = self.tasks.clone();
-        let found = in_parallel(&tasks, |task| {
+        let ranges = in_parallel(&tasks, |task| {
+            let last = last.get(&task.topic_id).copied();
+            self.compacted_ranges(catalog, task, last, marks[&task.of()])
+        })?;
+        let copies = Vec::from_iter(tasks.iter().zip(&ranges));
+        let found = in_parallel(&copies, |&(task, compacted)| {
             let last = last.get(&task.topic_id).copied();
             let now = marks[&task.of()];
-            let compacted = self.compacted_ranges(catalog, task, last, now)?;
             if compacted.iter().any(|it| self.needs(task, now, it)) {
                 return Ok(None);
             }
-            let mut losses = self.losses(catalog, task, last, now, facts, &compacted)?;
+            let mut losses = self.losses(catalog, task, last, now, facts, compacted)?;
             for offsets in self.gaps_of_link(task, last, now, facts) {
                 // A gap that has moved the log start offset is a hole already.
                 let is_hole = |it: &Missed| {
@@ -94,10 +102,63 @@ impl Goal {
                 );
             }
         }
+        // A restore has the last word on each topic whose state may depend on a compaction.
+        let mut to_judge = BTreeMap::new();
+        for (task, compacted) in copies {
+            let now = marks[&task.of()];
+            let checked = self.checked(task.of(), last.get(&task.topic_id).copied(), now);
+            let may_inherit_cut = self.has_been_mirror(task.of())
+                && self.compacted_to(task.of()) > now.start
+                && checked.cut > checked.below;
+            if may_inherit_cut || compacted.iter().any(|it| now.needs(&it.offsets)) {
+                to_judge.insert(task.topic_id, task);
+            }
+        }
+        let to_judge = Vec::from_iter(to_judge.into_values());
+        let archived = Archived::with_backup(catalog.clone(), &self.manifest);
+        let refusals = in_parallel(&to_judge, |task| {
+            self.refusal(&archived, task.topic_id, last.get(&task.topic_id).copied())
+        })?;
+        for (task, why) in to_judge.into_iter().zip(refusals) {
+            if let Some(why) = why
+                && !self.drop_if_optional(task)
+            {
+                overtaken.insert(task.topic_id);
+                let what = format!("{} could not be restored at the backup's time", task.topic);
+                self.fail(task.topic_id, incomplete(what).why(why));
+            }
+        }
         let losses = found.into_iter().flatten().flatten();
         self.manifest
             .add_missed(losses.filter(|it| !overtaken.contains(&it.topic_id)));
         Ok(!overtaken.is_empty())
+    }
+
+    /// Returns why a restore would refuse the topic at the backup time, unless it is left out.
+    fn refusal(
+        &self,
+        archived: &Archived,
+        id: TopicId,
+        last: Option<&Topic>,
+    ) -> Outcome<Option<String>> {
+        let Some(topic) = self.manifest.topics.iter().find(|topic| topic.id == id) else {
+            return Ok(None);
+        };
+        let mut checked = Vec::new();
+        for (partition, now) in (0..).zip(&topic.partitions) {
+            checked.push(self.checked((id, partition), last, *now));
+        }
+        let refusal = archived.refusal(topic, &checked).map_err(Error::from);
+        Ok(unless_damaged(refusal)?.flatten())
+    }
+
+    fn checked(&self, of: (TopicId, i32), last: Option<&Topic>, now: PartitionOffsets) -> Checked {
+        let before = last.map(|last| last.offsets(of.1));
+        let before = before.filter(|it| it.generation == now.generation);
+        Checked {
+            below: before.map_or(0, |it| it.released_end().min(it.last_stable)),
+            cut: self.bounds.get(&of).map_or(0, |it| it.window_offset),
+        }
     }
 
     /// Finds the cut of the last backup in each partition that has begun a generation since.
@@ -159,7 +220,9 @@ impl Goal {
         let from = before
             .filter(|it| it.generation == now.generation)
             .map_or(0, |it| it.end);
-        let may_be_compacted = self.is_compacted(task) || self.compacted_to(of) > from;
+        // A mirror of any topic may get a gap, which counts as compaction, while it is copied.
+        let may_be_compacted =
+            self.is_compacted(task) || self.has_been_mirror(of) || self.compacted_to(of) > from;
         let mut ranges = Vec::new();
         if now.end <= from || !may_be_compacted {
             return Ok(ranges);

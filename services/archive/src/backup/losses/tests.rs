@@ -232,3 +232,56 @@ fn a_mirror_misses_what_the_copied_follower_has_compacted_beyond_its_leader() {
     assert_eq!(missed(Some(6)), [(0..2, MissedCause::Compacted)]);
     assert_eq!(missed(None), [(0..2, MissedCause::Compacted)]);
 }
+
+#[test]
+fn a_backup_of_a_mirror_has_the_topic_only_if_a_restore_accepts_its_time() {
+    // The topic is not compacted, and the goal was taken before the log got this bound.
+    let cases = [
+        (4, Some(TIME_MS + 1), false),
+        // Only the records from after the backup time reach the cut.
+        (4, None, false),
+        (2, Some(TIME_MS - 1), true),
+        // The mirror is behind its source's compaction.
+        (9, Some(TIME_MS - 1), true),
+    ];
+    for (cut, time_ms, is_exact) in cases {
+        let directory = tempfile::tempdir().unwrap();
+        let store = Store::open(directory.path().to_str().unwrap(), &[]).unwrap();
+        let catalog = Catalog::open_for(store, "cluster").unwrap();
+        let id = uuid::Builder::from_unix_timestamp_millis(1000, &[0; 10]);
+        let task = Task {
+            topic: "t".to_owned(),
+            topic_id: TopicId(id.into_uuid()),
+            partition: 0,
+            replica: None,
+            end: 4,
+        };
+        let mut piece = records();
+        piece.append_metadata.as_mut().unwrap().compaction = WindowBound {
+            below: Offset(2),
+            cut: Offset(cut),
+            time_ms,
+        };
+        let mut draft = Draft::new(&BufferPool::default());
+        draft.push(&piece);
+        let (name, chunks) = draft.seal_unlike(task.of(), 0, &[]).unwrap();
+        let path = format!("{}/{name}", folder(task.of()));
+        catalog.store.put(&path, chunks).unwrap();
+        let manifest = backup(task.topic_id, TIME_MS, 0, 0..4);
+        let mut goal = Goal {
+            manifest: manifest.clone(),
+            tasks: vec![task.clone()],
+            end_epochs: BTreeMap::from([(task.of(), LeaderEpoch::FIRST_OF_MIRROR.0)]),
+            ..Goal::default()
+        };
+        let is_overtaken = goal.check_objects(&catalog, &BrokerFacts::default());
+        assert_eq!(is_overtaken.unwrap(), !is_exact, "{cut} {time_ms:?}");
+        assert_eq!(goal.manifest.topics.len(), usize::from(is_exact));
+        assert_eq!(goal.errors.len(), usize::from(!is_exact));
+
+        catalog.publish(manifest).unwrap();
+        let archived = Archived::open(catalog).unwrap();
+        let flaws = archived.cut(task.topic_id, TIME_MS).unwrap().flaws;
+        assert_eq!(flaws.is_empty(), is_exact, "{flaws:?}");
+    }
+}
