@@ -94,7 +94,7 @@ impl Operator {
         let missed = self.check_complete(table, log, health)?;
         let verified = self.verify_table(cluster, side, topic);
         let oracle = self.shared.oracle.lock();
-        let has_stopped = oracle.has_stopped(health, CopyKind::Table, topic.name);
+        let cannot_commit = oracle.cannot_commit(health, topic.name);
         match verified {
             Ok(claim) => {
                 let tables = std::slice::from_ref(table);
@@ -105,7 +105,7 @@ impl Operator {
             Err(finding) => return Err(finding),
         }
         drop(oracle);
-        if !has_stopped {
+        if !cannot_commit {
             self.with_table(cluster, side, topic.name, Oracle::check_table_files)?;
         }
         Ok(missed)

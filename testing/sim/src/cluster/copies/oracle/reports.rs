@@ -180,21 +180,33 @@ impl Oracle {
         may_stop && health.problems_of(copy).any(names_it)
     }
 
-    /// Whether each table in the problem fails only because its topic's link has stopped, which may
-    /// leave the mirror with parts of transactions. Compaction may have passed the last time at
-    /// which they were whole.
-    fn waits_for_stopped_links(&self, health: &Health, problem: &Problem) -> bool {
+    /// Whether a table cannot commit for a reason that the run has. It then deletes no files.
+    pub(crate) fn cannot_commit(&self, health: &Health, name: &str) -> bool {
+        let problems = health.problems_of(CopyKind::Table);
+        let mut texts = problems.flat_map(|problem| &problem.of);
         let waits = |text: &String| {
-            let name = text.split(':').next().unwrap_or_default();
-            let is_compacted = self.find_topic(name).unwrap_or_default().is_compacted;
-            let has_no_time =
-                text.contains("no running link has shown that this copy has whole transactions");
-            let is_too_old =
-                text.contains("the last time at which this copy had whole transactions cannot be");
-            (has_no_time || (is_compacted && is_too_old))
-                && self.has_stopped(health, CopyKind::Link, name)
+            text.split(':').next() == Some(name) && self.waits_for_stopped_link(health, text)
         };
+        self.has_stopped(health, CopyKind::Table, name) || texts.any(waits)
+    }
+
+    /// Whether each table in the problem fails only because its topic's link has stopped.
+    fn waits_for_stopped_links(&self, health: &Health, problem: &Problem) -> bool {
+        let waits = |text: &String| self.waits_for_stopped_link(health, text);
         !problem.of.is_empty() && problem.of.iter().all(waits)
+    }
+
+    /// A link that has stopped may leave the mirror with parts of transactions. Compaction may have
+    /// passed the last time at which they were whole. `text` is health's line about one table.
+    fn waits_for_stopped_link(&self, health: &Health, text: &str) -> bool {
+        let name = text.split(':').next().unwrap_or_default();
+        let is_compacted = self.find_topic(name).unwrap_or_default().is_compacted;
+        let has_no_time =
+            text.contains("no running link has shown that this copy has whole transactions");
+        let is_too_old =
+            text.contains("the last time at which this copy had whole transactions cannot be");
+        (has_no_time || (is_compacted && is_too_old))
+            && self.has_stopped(health, CopyKind::Link, name)
     }
 
     /// Checks that every reported loss has a cause, and that health has no other problem than a

@@ -215,6 +215,14 @@ fn a_table_of_a_mirror_may_wait_for_whole_transactions_only_while_its_link_has_s
     assert_finds(check(vec![table(waits)]), "still reports");
     assert_finds(check(vec![link(), table("timed out")]), "still reports");
 
+    let cannot_commit = |problems: Vec<Problem>, name: &str| {
+        oracle.cannot_commit(&Health::new(Side::West, problems), name)
+    };
+    assert!(cannot_commit(vec![link(), table(waits)], PLACE.0));
+    assert!(!cannot_commit(vec![link(), table(waits)], "other"));
+    assert!(!cannot_commit(vec![table(waits)], PLACE.0));
+    assert!(!cannot_commit(vec![link(), table("timed out")], PLACE.0));
+
     let too_old = "the last time at which this copy had whole transactions cannot be rebuilt";
     assert_finds(check(vec![link(), table(too_old)]), "still reports");
     oracle.topics[0].is_compacted = true;
