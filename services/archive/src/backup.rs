@@ -217,11 +217,11 @@ fn overtaken(task: &Task) -> Error {
     .hint("raise --rate or the topic's retention, or let the brokers archive continuously")
 }
 
+/// Manifests store these words in the sentence about a topic that was left out as truncated.
+pub(crate) const HAS_DIVERGED: &str = "has diverged from the log that was archived";
+
 fn diverged(task: &Task, why: &str) -> Error {
-    let what = format!(
-        "{}-{} has diverged from the log that was archived",
-        task.topic, task.partition
-    );
+    let what = format!("{}-{} {HAS_DIVERGED}", task.topic, task.partition);
     Error::new(Reason::LogTruncatedBelowArchive, ErrorKind::Conflict, what).why(format!(
         "{why}: the log was truncated, as happens after an unclean leader election or a lost disk"
     ))

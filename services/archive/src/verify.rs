@@ -14,7 +14,7 @@ use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_protocol::types::{LeaderEpoch, TopicId};
 use parking_lot::Mutex;
 
-use crate::backup::deletes_own_records;
+use crate::backup::{HAS_DIVERGED, deletes_own_records};
 use crate::catalog::{Catalog, Cause, Object, Part, Pruned, arrange, missing};
 use crate::format::{
     Kind, Manifest, Missed, MissedCause, Name, PartitionOffsets, batches, left_out,
@@ -228,20 +228,23 @@ pub fn verify(
 
 fn note_ended_topics(newest: &Manifest, wanted: &dyn Fn(&str) -> bool, report: &mut Report) {
     let mut names = BTreeSet::from_iter(newest.lacks.iter().map(|it| left_out(it)));
-    for topic in newest.topics.iter().filter(|topic| wanted(&topic.name)) {
+    // If a log was truncated before its first backup, only this sentence has the topic's name.
+    let sentences = newest.lacks.iter().filter(|it| it.contains(HAS_DIVERGED));
+    let mut truncated = BTreeSet::from_iter(sentences.map(|it| left_out(it)));
+    for topic in &newest.topics {
         if newest.diverged.contains(&topic.id) {
-            report.findings.push(Finding {
-                place: None,
-                cause: Cause::Removed,
-                is_failure: true,
-                detail: format!(
-                    "the log of {} was truncated, so its new records are not archived",
-                    topic.name
-                ),
-            });
+            truncated.insert(&topic.name);
         } else if newest.settings.is_whole && topic.until_ms < newest.time_ms {
             names.insert(&topic.name);
         }
+    }
+    for name in truncated.into_iter().filter(|name| wanted(name)) {
+        report.findings.push(Finding {
+            place: None,
+            cause: Cause::Removed,
+            is_failure: true,
+            detail: format!("the log of {name} was truncated, so its new records are not archived"),
+        });
     }
     names.retain(|name| wanted(name) && !deletes_own_records(name));
     report.not_compared = names
@@ -392,4 +395,26 @@ fn judge(catalog: &Catalog, object: &Object) -> Outcome<Verdict> {
     let offset = bad.base_offset().0;
     let flaw = format!("{path} has a damaged batch at offset {offset}");
     Ok(Verdict::Damaged(flaw))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_that_was_truncated_before_its_first_backup_fails_the_archive() {
+        let newest = Manifest {
+            lacks: vec![
+                "a is left out: a-0 has diverged from the log that was archived".to_owned(),
+                "b is left out: the partition has no leader".to_owned(),
+            ],
+            diverged: BTreeSet::from([TopicId::default()]),
+            ..Manifest::default()
+        };
+        for (topic, expected) in [("a", Some(Reason::ArchiveMissedRecords)), ("b", None)] {
+            let mut report = Report::default();
+            note_ended_topics(&newest, &|name| name == topic, &mut report);
+            assert_eq!(report.check("url").err().map(|it| it.reason), expected);
+        }
+    }
 }
