@@ -1483,6 +1483,58 @@ fn a_failback_does_not_resume_a_topic_that_has_grown_since_its_comparison() -> R
 }
 
 #[test]
+fn a_producer_cannot_auto_create_a_topic_that_a_link_creates_again() -> Result<()> {
+    let creating = |settings| quick(settings).with("auto.create.topics.enable", true);
+    let (old, new) = (Broker::start_ours(creating)?, Broker::start_ours(quick)?);
+    let (a, b) = (old.bootstrap(), new.bootstrap());
+    ottla(b, "topic create t -p 1; produce t newer")?;
+    // A topic with more partitions than the source's has to be deleted.
+    ottla(a, "topic create t -p 2 -c retention.ms=-1")?;
+    let settings = [
+        ("allow.auto.create.topics", "true"),
+        ("enable.idempotence", "false"),
+    ];
+    let producer: BaseProducer = client::config(a, &settings).create()?;
+    let record = || BaseRecord::to("t").partition(0).key("k").payload("stale");
+    producer.send(record()).map_err(|(error, _)| error)?;
+    producer.flush(TIMEOUT)?;
+
+    let back = format!("link create back --from {b} --topics t --set-aside");
+    std::thread::scope(|scope| {
+        let command = scope.spawn(|| ottla(a, &back));
+        while !command.is_finished() {
+            // Both fail while the topic is read-only or missing.
+            let _ = producer.send(record());
+            let _ = producer.client().fetch_metadata(Some("t"), TIMEOUT);
+            producer.poll(Duration::ZERO);
+            pace(Duration::from_millis(5));
+        }
+        command.join().ok().context("the command's thread failed")
+    })??;
+    refused(a, "produce t late", "is a mirror")?;
+    soon_equal(b, a, "t")?;
+    ensure!(values(a, "set-aside-1.t")?.starts_with("stale"));
+
+    // A paused link leaves the name unused for as long as the test needs.
+    ottla(a, "link pause back; topic delete t --yes")?;
+    let asking: BaseProducer = client::config(a, &settings).create()?;
+    let partitions = || -> Result<usize> {
+        let metadata = asking.client().fetch_metadata(Some("t"), TIMEOUT)?;
+        let topics = metadata.topics().iter();
+        Ok(topics.map(|topic| topic.partitions().len()).sum())
+    };
+    assert_eq!(partitions()?, 0);
+    ottla(a, "link resume back")?;
+    soon_equal(b, a, "t")?;
+
+    ottla(a, "link promote back; topic delete t --yes")?;
+    eventually(|| {
+        ensure!(partitions()? > 0, "the name is still reserved");
+        Ok(())
+    })
+}
+
+#[test]
 fn a_link_with_set_aside_resumes_a_copy_that_is_behind_its_source() -> Result<()> {
     let (source, copy) = (Broker::start_ours(quick)?, Broker::start_ours(quick)?);
     let (a, b) = (source.bootstrap(), copy.bootstrap());

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use ottla_controller::MetadataImage;
 use ottla_controller::record::ConfigResource;
 pub use ottla_metrics::LinkSample;
-use ottla_protocol::link::{FROM, LOSSES};
+use ottla_protocol::link::{FOLLOWED_PREFIX, FROM, KEPT_PREFIX, LOSSES, PROMOTED, STATE};
 use ottla_protocol::types::TopicId;
 pub use ottla_state::query::LinkGap;
 
@@ -62,6 +62,22 @@ pub fn keys<'a>(image: &'a MetadataImage, name: &str) -> Option<&'a BTreeMap<Arc
 /// address.
 pub fn losses(image: &MetadataImage) -> &BTreeMap<Arc<str>, Arc<str>> {
     image.configs.of(&resource(LOSSES))
+}
+
+/// Removes the names of the topics that a link creates again after their deletion. If a client
+/// auto-created such a topic first, the link would have to leave the source's topic out.
+pub(crate) fn remove_reserved(image: &MetadataImage, missing: &mut Vec<Arc<str>>) {
+    if missing.is_empty() {
+        return;
+    }
+    for link in names(image).filter_map(|name| keys(image, name)) {
+        if link.get(STATE).is_some_and(|state| &**state == PROMOTED) {
+            continue;
+        }
+        for prefix in [FOLLOWED_PREFIX, KEPT_PREFIX] {
+            missing.retain(|topic| !link.contains_key(format!("{prefix}{topic}").as_str()));
+        }
+    }
 }
 
 pub fn names(image: &MetadataImage) -> impl Iterator<Item = &str> {

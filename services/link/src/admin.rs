@@ -9,13 +9,14 @@ pub(crate) mod stored;
 
 use ottla_client::cluster::Cluster;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_protocol::link::STATE;
 
 pub use create::create;
 pub use promote::{Lacking, promote};
 pub use status::{Status, status};
 pub use stored::names;
 
-use crate::definition::{Keys, Link, STATE, STOPPED_PREFIX, State, unproven_mark};
+use crate::definition::{Keys, Link, STOPPED_PREFIX, State, unproven_mark};
 
 /// Pauses a link. Returns once the brokers have stopped writing.
 pub fn pause(here: &mut Cluster, name: &str) -> Outcome {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
 use ottla_client::error::{Error, Outcome};
-use ottla_protocol::link::{CLIENT_PREFIX, FROM};
+use ottla_protocol::link::{CLIENT_PREFIX, FOLLOWED_PREFIX, FROM, KEPT_PREFIX, PROMOTED, STATE};
 use ottla_protocol::types::TopicId;
 use regex::Regex;
 
@@ -13,12 +13,9 @@ pub type Keys = BTreeMap<String, String>;
 const CREATED: &str = "created.ms";
 const TOPICS: &str = "topics";
 const SOURCE: &str = "source.cluster.id";
-pub(crate) const STATE: &str = "state";
 pub(crate) const ROUND: &str = "round";
 pub(crate) const STOPPED_PREFIX: &str = "stopped.";
 pub(crate) const MISSED_PREFIX: &str = "missed.";
-pub(crate) const FOLLOWED_PREFIX: &str = "followed.";
-pub(crate) const KEPT_PREFIX: &str = "kept.";
 pub const BEGAN_PREFIX: &str = "began.";
 pub(crate) const FIRST_FETCH_PREFIX: &str = "first.";
 pub const CHECKED_PREFIX: &str = "checked.";
@@ -41,7 +38,7 @@ impl State {
             State::Following => "following",
             State::Paused => "paused",
             State::Promoting => "promoting",
-            State::Promoted => "promoted",
+            State::Promoted => PROMOTED,
         }
     }
 

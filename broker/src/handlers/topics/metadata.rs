@@ -38,6 +38,7 @@ use crate::handlers::wire::{
 use crate::request::context::RequestContext;
 use crate::request::reply::Reply;
 use crate::security::authorize::{self, Requester};
+use crate::services::links;
 use crate::state::views::{Named, REFUSED, Views};
 
 /// How long a request waits for the topics that it auto-creates.
@@ -215,7 +216,9 @@ fn creatable(topics: &Topics<'_>, asked: &Asked, image: &MetadataImage) -> Vec<A
     }
     let names = asked.creatable_names();
     let missing = names.filter(|name| image.topics.by_name(name).is_none());
-    missing.cloned().collect()
+    let mut missing = Vec::from_iter(missing.cloned());
+    links::remove_reserved(image, &mut missing);
+    missing
 }
 
 pub fn creation(topics: &Topics<'_>, names: Vec<Arc<str>>) -> Command {

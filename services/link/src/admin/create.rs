@@ -3,13 +3,14 @@
 
 use ottla_client::cluster::Cluster;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_client::retry::Backoff;
 use ottla_client::visibility::Visibility;
 use ottla_protocol::schema_id::SCHEMAS_TOPIC;
 
 use super::failback::{ClusterPair, Existing};
 use super::status::{Status, fresh_round, status};
 use super::stored;
-use crate::definition::{Keys, Link, link_of, mark};
+use crate::definition::{Keys, Link, link_of, mark, unproven_mark};
 use crate::layout::Layout;
 
 /// Creates a link. With `set_aside`, a topic that is not a prefix of the source's topic is copied
@@ -51,11 +52,43 @@ pub fn create(
     refuse_diverged(&link, &existing, set_aside)?;
     detach_unmatched(clusters.here, &link)?;
     stored::replace(clusters.here, name, &link.first_keys(), false)?;
-    if let Err(error) = begin(&mut clusters, &link, &existing, set_aside) {
-        stored::replace(clusters.here, name, &Keys::new(), false)?;
-        return Err(error);
+    let deleted = match begin(&mut clusters, &link, &existing, set_aside) {
+        Ok(deleted) => deleted,
+        Err(error) => {
+            stored::replace(clusters.here, name, &Keys::new(), false)?;
+            return Err(error);
+        }
+    };
+    // The link stays if this fails, because it has the settings of the deleted topics.
+    for topic in &deleted {
+        await_copy(here, name, topic)?;
     }
     status(here, name)
+}
+
+/// Waits until the link has created a topic again that this command has deleted.
+fn await_copy(here: &mut Cluster, link: &str, topic: &str) -> Outcome {
+    let is_copy = |mark: &String| link_of(mark) == Some(link) && *mark != unproven_mark(link);
+    let mut backoff = Backoff::within(here.timeout());
+    loop {
+        let error = match stored::marks(here, &[topic.to_owned()]) {
+            Ok(marks) if marks.values().any(is_copy) => return Ok(()),
+            Ok(_) => {
+                let what = format!("link \"{link}\" exists, but does not copy topic \"{topic}\"");
+                Error::new(Reason::LinkTopicInUse, ErrorKind::Conflict, what)
+                    .why("a client has created a topic of that name since the old one was deleted")
+                    .hint(stored::NAME_TAKEN_HINT)
+            }
+            Err(error) => {
+                let what = format!("link \"{link}\" has not created topic \"{topic}\" again yet");
+                let hint = format!("the link keeps trying; see `ottla link status {link}`");
+                stored::timed_out(what).why(error.what).hint(hint)
+            }
+        };
+        if !backoff.wait() {
+            return Err(error);
+        }
+    }
 }
 
 /// Fails if a topic has diverged and may not be set aside.
@@ -156,12 +189,13 @@ fn detach_unmatched(here: &mut Cluster, link: &Link) -> Outcome {
     Ok(())
 }
 
+/// Hands the existing topics to the link. Returns the names of those that it has deleted.
 fn begin(
     clusters: &mut ClusterPair<'_>,
     link: &Link,
     existing: &[Existing],
     set_aside: bool,
-) -> Outcome {
+) -> Outcome<Vec<String>> {
     let round = fresh_round(clusters.here, &link.name)?;
     if let Some(cause) = round.last_error.filter(|_| !round.has_reached_source) {
         let what = format!(
@@ -172,6 +206,7 @@ fn begin(
             Error::new(Reason::LinkSourceUnreachable, ErrorKind::Unavailable, what).why(cause),
         );
     }
+    let mut deleted = Vec::new();
     for topic in existing {
         let mut again = None;
         if topic.objections.is_empty() && !topic.own_from.is_empty() && !topic.is_copy {
@@ -188,10 +223,12 @@ fn begin(
         let topic = again.as_ref().unwrap_or(topic);
         let id = clusters.theirs.topics[&topic.name].id;
         if topic.objections.is_empty() {
-            clusters.resume(topic, mark(&link.name, id))?
+            clusters.resume(topic, mark(&link.name, id))?;
         } else {
-            clusters.set_aside(topic, &link.name)?
+            clusters.set_aside(topic, &link.name)?;
+            deleted.push(topic.name.clone());
         }
     }
-    fresh_round(clusters.here, &link.name).map(drop)
+    fresh_round(clusters.here, &link.name)?;
+    Ok(deleted)
 }

@@ -14,11 +14,12 @@ use ottla_client::retry::Backoff;
 use ottla_client::state::bounds_of;
 use ottla_client::topics;
 use ottla_protocol::continuity::{self, Comparison, Continuity, Evidence, Position};
+use ottla_protocol::link::KEPT_PREFIX;
 use ottla_protocol::types::{Offset, TopicId};
 
 use super::stored::{self, set_mark, timed_out};
 use crate::compare::{Batch, batches, divergence};
-use crate::definition::{KEPT_PREFIX, Keys, unproven_mark};
+use crate::definition::{Keys, unproven_mark};
 use crate::follow;
 use crate::layout::{Layout, Topic};
 
@@ -217,7 +218,8 @@ impl ClusterPair<'_> {
 }
 
 /// Stores the settings that a topic would keep if copying resumed at its end. The link creates the
-/// new copy with them, so the source's retention never applies in between.
+/// new copy with them, so the source's retention never applies in between. They also keep
+/// the brokers from auto-creating a topic of that name.
 fn keep_settings(here: &mut Cluster, name: &str, link: &str) -> Outcome {
     let mut settings = Keys::new();
     for result in stored::describe_topics(here, &[name.to_owned()], None)? {

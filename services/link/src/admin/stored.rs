@@ -14,6 +14,11 @@ use crate::definition::{Keys, Link};
 use crate::gaps::Gap;
 use crate::report::Line;
 
+/// What to do about a topic of this cluster that has the name of a source topic.
+pub(crate) const NAME_TAKEN_HINT: &str = "delete the link, and create it again with --set-aside, \
+    which keeps the records of the topic in this cluster, or with --topics that do not match it; \
+    deleting that topic instead also deletes its own records";
+
 const RESOURCE_TOPIC: i8 = 2;
 const SET: i8 = 0;
 const DELETE: i8 = 1;

@@ -17,6 +17,7 @@ use ottla_client::error::{Outcome, Reason};
 use ottla_client::mirror::MIRROR_OF;
 use ottla_client::topics;
 use ottla_platform::{elapsed, now};
+use ottla_protocol::link::{FOLLOWED_PREFIX, KEPT_PREFIX};
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::messages::describe_configs_response::DescribeConfigsResult;
 use ottla_protocol::types::{BrokerId, TopicId};
@@ -25,8 +26,7 @@ use ottla_service::{Context, Failure, FailureKind, Job, JobHandle, Next, pick_ow
 use super::Run;
 use crate::admin::stored;
 use crate::definition::{
-    BEGAN_PREFIX, CHECKED_PREFIX, FIRST_FETCH_PREFIX, FOLLOWED_PREFIX, KEPT_PREFIX, Keys, Link,
-    State, TRUNCATED_PREFIX, mark,
+    BEGAN_PREFIX, CHECKED_PREFIX, FIRST_FETCH_PREFIX, Keys, Link, State, TRUNCATED_PREFIX, mark,
 };
 use crate::layout::{Layout, LocalTopic, Topic};
 use crate::report::{Line, Round, failed};
@@ -152,14 +152,12 @@ impl SyncJob {
 /// The failure is transient, because a failback takes over such topics after it has created the
 /// link.
 fn names_taken(names: &[String]) -> Failure {
-    let hint = "delete the topic in this cluster, or create the link again with --topics that do \
-                not match it";
     let names = names.join(", ");
     Failure {
         kind: FailureKind::Transient,
         id: Reason::LinkTopicInUse.id(),
         cause: format!("topics are left out, because their names are taken: {names:.300}"),
-        hint: Some(hint.to_owned()),
+        hint: Some(stored::NAME_TAKEN_HINT.to_owned()),
     }
 }
 
