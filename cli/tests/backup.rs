@@ -100,6 +100,8 @@ fn an_archive_that_has_missed_records_is_not_sound_until_their_times_are_pruned(
         create; says 0 'is sound' verify; found | is 't:0-0:removed'
         ottla topic delete gone --yes
         create; says 0 'not compared: .* 1 topic.*: gone' verify
+        ottla topic create gone -p 1
+        create; says 0 'not compared: .* 1 topic.*: an earlier topic named gone' verify
         keep=$(date +%s%3N)
         put c=2 d=3 e=4; ottla topic trim t --before 4 --yes
         says 0 't-0: offsets 2 to 3 were removed before' create

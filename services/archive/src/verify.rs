@@ -231,11 +231,20 @@ fn note_ended_topics(newest: &Manifest, wanted: &dyn Fn(&str) -> bool, report: &
     // If a log was truncated before its first backup, only this sentence has the topic's name.
     let sentences = newest.lacks.iter().filter(|it| it.contains(HAS_DIVERGED));
     let mut truncated = BTreeSet::from_iter(sentences.map(|it| left_out(it)));
+    let mut replaced = BTreeSet::new();
+    let live = newest
+        .topics
+        .iter()
+        .filter(|it| it.until_ms >= newest.time_ms);
+    let live = BTreeSet::from_iter(live.map(|it| it.name.as_str()));
     for topic in &newest.topics {
         if newest.diverged.contains(&topic.id) {
             truncated.insert(&topic.name);
         } else if newest.settings.is_whole && topic.until_ms < newest.time_ms {
-            names.insert(&topic.name);
+            let is_new = names.insert(&topic.name);
+            if is_new && live.contains(topic.name.as_str()) {
+                replaced.insert(topic.name.as_str());
+            }
         }
     }
     for name in truncated.into_iter().filter(|name| wanted(name)) {
@@ -249,7 +258,10 @@ fn note_ended_topics(newest: &Manifest, wanted: &dyn Fn(&str) -> bool, report: &
     names.retain(|name| wanted(name) && !deletes_own_records(name));
     report.not_compared = names
         .into_iter()
-        .map(|name| name.escape_debug().to_string())
+        .map(|name| match replaced.contains(name) {
+            true => format!("an earlier topic named {}", name.escape_debug()),
+            false => name.escape_debug().to_string(),
+        })
         .collect();
 }
 
