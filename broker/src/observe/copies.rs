@@ -123,15 +123,21 @@ fn of_progress(kind: Kind, findings: &[Finding]) -> Option<Problem> {
         let texts = items.entry((name.as_str(), object)).or_default();
         texts.insert(text);
     }
+    // The duties of the whole table service have no name. They are listed, but are no topics.
+    let is_of_tables = kind == health::TABLES_FAILING || kind == health::TABLES_OVERDUE;
+    let topics = items.keys().filter(|it| is_of_tables && !it.0.is_empty());
+    let of_topics = kind.of(topics.map(|it| it.0.to_owned()));
     let names = items.into_iter().map(|((name, _), texts)| {
         let separator = if name.is_empty() { "" } else { ": " };
         format!("{name}{separator}{}", Vec::from_iter(texts).join("; "))
     });
     let steps = hints.into_iter().take(HINTS_MAX).chain([kind.next]);
-    Some(Problem {
-        next: Vec::from_iter(steps).join("; "),
-        ..kind.of(names)?
-    })
+    let mut problem = kind.of(names)?;
+    problem.next = Vec::from_iter(steps).join("; ");
+    if let Some(of_topics) = of_topics {
+        problem.cause = of_topics.cause;
+    }
+    Some(problem)
 }
 
 fn missed_in(findings: &[Finding], image: &MetadataImage) -> Vec<MissedRecords> {

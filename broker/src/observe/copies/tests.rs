@@ -114,6 +114,22 @@ fn a_topic_counts_once_and_the_hint_of_its_failure_comes_first() {
 }
 
 #[test]
+fn the_check_of_the_store_is_listed_but_is_no_topic() {
+    let test = TestBroker::new();
+    let _reporters = ["", "a", "b"].map(|name| {
+        let reporter = test
+            .broker
+            .copies
+            .reporter(CopyKind::Table, "writing", name);
+        reporter.failed(stopped("E1", "no store"), test.now);
+        reporter
+    });
+    let problem = later(&test).remove(0);
+    assert_eq!(problem.cause, "The tables of 2 topics make no progress");
+    assert_eq!(problem.of.len(), 3);
+}
+
+#[test]
 fn each_damaged_object_counts_once() {
     let test = TestBroker::new();
     let _reporters =
