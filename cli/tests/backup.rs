@@ -107,7 +107,7 @@ fn an_archive_that_has_missed_records_is_not_sound_until_their_times_are_pruned(
         says 0 't-0: offsets 2 to 3 were removed before' create
         missed() { says 8 'E2064.*missed records in 1 place' verify; sed -n /sound/p said | is ''; }
         missed; create
-        says 0 'removed 1 backup' ottla backup prune a --keep $keep
+        says 0 'removed 2 backups' ottla backup prune a --keep $keep
         missed; found | is 't:2-3:removed'
         ottla backup prune a --keep 0s; says 0 'is sound' verify"#;
     run(&tempdir().unwrap(), script);
