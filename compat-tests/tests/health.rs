@@ -252,29 +252,27 @@ fn an_acknowledged_loss_stays_a_remark_after_restarts_and_a_later_loss_does_not(
     let (archive, away) = (folder.path().join("archive"), folder.path().join("away"));
     let mut cluster = archiving(folder.path(), &archive)?;
     // The record at `offset` is deleted while the store is away, and the next one is archived.
-    let lose = |cluster: &Cluster, offset: i64| -> Result<String> {
+    let lose = |cluster: &Cluster, offset: i64| -> Result<()> {
         let one = cluster.broker(1)?;
         std::fs::rename(&archive, &away)?;
         says(one, "produce t lost kept", 0, &[])?;
         let trim = format!("topic trim t --before {} --yes", offset + 1);
         says(one, &trim, 0, &[])?;
         std::fs::rename(&away, &archive)?;
-        wait_until_archived(cluster)?;
-        let place = format!("t-0 at offsets {offset}-{offset}");
-        let words = [
-            "missed records of 1 partition",
-            "acknowledge-losses",
-            place.as_str(),
-        ];
-        eventually(|| says(one, "cluster health", 8, &words))?;
-        Ok(place)
+        wait_until_archived(cluster)
+    };
+    let reports = |cluster: &Cluster, place: &str| {
+        let words = ["missed records of 1 partition", "acknowledge-losses", place];
+        says(cluster.broker(1)?, "cluster health", 8, &words)
     };
     let acknowledge = "cluster acknowledge-losses -o csv";
-    let place = lose(&cluster, 1)?;
+    let place = "t-0 at offsets 1-1";
+    lose(&cluster, 1)?;
+    eventually(|| reports(&cluster, place))?;
     let (one, row) = (cluster.broker(1)?, ["archive_missed_records,t,0,1,1"]);
     eventually(|| says(one, &format!("{acknowledge} --dry-run"), 0, &row))?;
     eventually(|| says(one, acknowledge, 0, &row))?;
-    let remark = ["next (losses_acknowledged): ", place.as_str()];
+    let remark = ["next (losses_acknowledged): ", place];
     eventually(|| says(one, "cluster health", 0, &remark))?;
     says(one, "cluster acknowledge-losses", 0, &["no broker reports"])?;
 
@@ -284,5 +282,10 @@ fn an_acknowledged_loss_stays_a_remark_after_restarts_and_a_later_loss_does_not(
         cluster.wait_until_ready()?;
         eventually(|| says(cluster.broker(number)?, "cluster health", 0, &remark))?;
     }
-    lose(&cluster, 3).map(drop)
+    lose(&cluster, 3)?;
+    // If the leader has changed since the last backup, the trim has also removed the epochs that
+    // could show that the archive has the log's offset 2.
+    eventually(|| {
+        reports(&cluster, "t-0 at offsets 3-3").or_else(|_| reports(&cluster, "t-0 at offsets 2-3"))
+    })
 }
