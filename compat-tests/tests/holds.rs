@@ -8,6 +8,7 @@ use ottla_compat_tests::cluster::Cluster;
 use ottla_compat_tests::rust_client as client;
 use ottla_compat_tests::tier::{releases, with_tier};
 use ottla_compat_tests::upgrade::{ottla, ottla_ok};
+use ottla_compat_tests::wire::{Raw, header};
 use ottla_testkit::broker::{Broker, Settings};
 use ottla_testkit::wait::eventually;
 
@@ -18,6 +19,13 @@ fn wait_until_copied(broker: &Broker, copy: &str) -> Result<()> {
         ensure!(metrics.contains(&format!("\nottla_{copy}_lag_records 0")));
         Ok(())
     })
+}
+
+/// Asks for an unclean election in one partition of `t`, with an ElectLeaders v1 request.
+fn elect_uncleanly(bootstrap: &str, partition: i32) -> Result<()> {
+    let request = header(43, 1, 7).i8(1).i32(1).string("t");
+    let request = request.i32(1).i32(partition).i32(10_000).framed();
+    Raw::connect(bootstrap)?.call(&request).map(drop)
 }
 
 fn keeps_the_records_that_took_lost_offsets(copy: &str, table: &str) -> Result<()> {
@@ -35,21 +43,25 @@ fn keeps_the_records_that_took_lost_offsets(copy: &str, table: &str) -> Result<(
     let bootstrap = &cluster.broker(3)?.bootstrap().to_owned();
     let run = |arguments: &str| eventually(|| ottla_ok(bootstrap, arguments));
     run(&format!(
-        "topic create t -p 2 -r 2 -c segment.ms=1 -c min.insync.replicas=1 \
-         -c unclean.leader.election.enable=true -c ottla.table.commit.interval.ms=100 \
-         -c ottla.table={table}"
+        "topic create t -p 3 -r 2 -c segment.ms=1 -c min.insync.replicas=1 \
+         -c ottla.table.commit.interval.ms=100 -c ottla.table={table}"
     ))?;
     // Broker 3 commits the table, and stays up.
     run("topic move t -p 0 --to 3,1 --wait")?;
     run("topic move t -p 1 --to 1,2 --wait")?;
+    // A copy that gets the new records ends the hold. This partition prevents that: it stays
+    // offline, and neither a commit nor a backup covers a part of a topic.
+    run("topic move t -p 2 --to 1,2 --wait")?;
     client::change(bootstrap, "t", 1, "a=1 b=2")?;
     cluster.take(2)?.stop()?;
     client::change(bootstrap, "t", 1, "a=lost b=lost c=lost")?;
     wait_until_copied(cluster.broker(1)?, copy)?;
-    run("topic config t --set ottla.table.commit.interval.ms=1h")?;
     cluster.take(1)?.stop()?;
     cluster.begin(2)?;
     eventually(|| {
+        elect_uncleanly(bootstrap, 1)?;
+        let places = cluster.places("t")?;
+        ensure!(places.get(1).is_some_and(|it| it.leader == 2), "{places:?}");
         ensure!(client::watermarks(bootstrap, "t", 1)? == (0, 2));
         Ok(())
     })?;
