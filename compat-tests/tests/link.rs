@@ -1031,7 +1031,10 @@ fn missed_records_are_reported_after_a_failover_a_new_link_and_a_promotion() -> 
         topic trim old --before 2 --yes",
     )?;
     ottla(b, &format!("link create l --from {a} --topics .*"))?;
-    soon_says(b, "consume t -e", "a")?;
+    eventually(|| {
+        ensure!(client::watermarks(b, "t", 0)? == (0, 1));
+        Ok(())
+    })?;
     ottla(b, "link pause l")?;
     ottla(
         a,
