@@ -236,9 +236,23 @@ pub fn read_to_end(
     }
 }
 
-/// Returns a partition's start and end offsets.
+/// Returns a partition's start and end offsets. librdkafka looks up the leader once and asks only
+/// that broker, even if it is gone. Each attempt therefore has a new client and a longer timeout.
 pub fn watermarks(bootstrap: &str, topic: &str, partition: i32) -> Result<(i64, i64)> {
-    Ok(consumer(bootstrap, &[])?.fetch_watermarks(topic, partition, TIMEOUT)?)
+    let mut timeout = TIMEOUT / 16;
+    loop {
+        let may_ask_again = |error: &KafkaError| {
+            let is_unanswered = matches!(
+                error.rdkafka_error_code(),
+                Some(RDKafkaErrorCode::OperationTimedOut | RDKafkaErrorCode::NotLeaderForPartition)
+            );
+            timeout < TIMEOUT && (is_unanswered || is_transient(error))
+        };
+        match consumer(bootstrap, &[])?.fetch_watermarks(topic, partition, timeout) {
+            Err(error) if may_ask_again(&error) => timeout *= 2,
+            result => return Ok(result?),
+        }
+    }
 }
 
 /// Reads all records that a partition currently has.
