@@ -12,7 +12,7 @@ use ottla_compat_tests::witness::{
     assert_serves, assert_serves_again, exhaust_connections, unharmed,
 };
 use ottla_testkit::broker::{Broker, resident_bytes};
-use ottla_testkit::wait::{TIMEOUT, pace};
+use ottla_testkit::wait::{TIMEOUT, pace, until_true};
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
@@ -195,6 +195,25 @@ fn closed_for(broker: &Broker, reason: &str) -> Result<u64> {
     Ok(line.map_or(Ok(0.0), str::parse::<f64>)? as u64)
 }
 
+/// Requests large responses without reading any, until the broker closes the connection.
+fn send_without_reading(bootstrap: &str) -> Result<()> {
+    let mut deaf = Raw::connect(bootstrap)?;
+    deaf.stream.set_nonblocking(true)?;
+    let request = wire::api_versions_request(0).repeat(1000);
+    let began = Instant::now();
+    let mut at = 0;
+    while began.elapsed() < TIMEOUT {
+        match deaf.stream.write(&request[at..]) {
+            Ok(count) => at = (at + count) % request.len(),
+            Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
+                pace(Duration::from_millis(10));
+            }
+            Err(_) => return Ok(()),
+        }
+    }
+    bail!("a client that never reads may go on")
+}
+
 #[test]
 fn idle_slow_and_deaf_connections_are_each_cut_off_after_their_own_time() -> Result<()> {
     let mut broker = Broker::start_fresh(|settings| {
@@ -220,25 +239,14 @@ fn idle_slow_and_deaf_connections_are_each_cut_off_after_their_own_time() -> Res
         }
         bail!("a slow sender may go on")
     })?;
-    ensure!(closed_for(&broker, "idle")? > 0, "nobody was idle");
-    ensure!(closed_for(&broker, "slow_sender")? > 0, "nobody was slow");
-    let bootstrap = broker.bootstrap().to_owned();
-    let mut deaf = Raw::connect(&bootstrap)?;
-    deaf.stream.set_nonblocking(true)?;
-    // Request large responses without reading any, until the broker stops accepting requests.
-    let request = wire::api_versions_request(0).repeat(1000);
-    let began = Instant::now();
-    let (mut cut_off, mut at) = (false, 0);
-    while began.elapsed() < TIMEOUT && !cut_off {
-        match deaf.stream.write(&request[at..]) {
-            Ok(count) => at = (at + count) % request.len(),
-            Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
-                pace(Duration::from_millis(10));
-            }
-            Err(_) => cut_off = true,
-        }
+    // The broker counts a connection after it has closed it.
+    for reason in ["idle", "slow_sender"] {
+        until_true(reason, || Ok(closed_for(&broker, reason)? > 0))?;
     }
-    ensure!(cut_off, "a client that never reads may go on");
-    ensure!(closed_for(&broker, "slow_reader")? > 0, "nobody was deaf");
-    assert_serves(&bootstrap, "t")
+    // If this thread stalls within a request, the broker rightly closes for another reason.
+    until_true("a slow reader is counted", || {
+        send_without_reading(broker.bootstrap())?;
+        Ok(closed_for(&broker, "slow_reader")? > 0)
+    })?;
+    assert_serves(broker.bootstrap(), "t")
 }
