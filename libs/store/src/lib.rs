@@ -14,6 +14,7 @@ mod backend;
 mod error;
 pub mod fake;
 mod marker;
+pub mod owner;
 pub mod pending;
 mod pool;
 #[cfg(feature = "real")]

@@ -10,6 +10,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use ottla_config::tier::TierConfig;
 use ottla_protocol::types::TopicId;
+use ottla_store::owner::{Standing, StandingSource};
 use ottla_store::{Marker, Store, Threads};
 
 use crate::{Tier, TierError};
@@ -23,6 +24,7 @@ pub struct TierStore {
     /// Finds out, without blocking, whether a kept backup has the topic. Only a prune deletes such
     /// a topic's records.
     pub has_backup: fn(&Store, TopicId) -> Answer<bool>,
+    pub standing: StandingSource,
 }
 
 impl TierStore {
@@ -59,6 +61,12 @@ impl<T> Call<'_, T> {
 }
 
 impl Tier {
+    /// Returns whether this broker may write to the archive and delete from it.
+    pub(crate) fn standing(&self) -> Standing {
+        let store = self.store.as_ref();
+        store.map_or(Standing::Unowned, |store| (store.standing)())
+    }
+
     /// Gives a request `ottla.tier.request.timeout.ms` to complete.
     pub(crate) fn call<T>(&self, what: String, answer: Answer<T>) -> Call<'_, T> {
         Call {
@@ -121,7 +129,10 @@ impl Tier {
     }
 
     pub(crate) async fn has_backup(&self, topic_id: TopicId) -> Result<bool, TierError> {
-        let Some(TierStore { store, has_backup }) = &self.store else {
+        let Some(TierStore {
+            store, has_backup, ..
+        }) = &self.store
+        else {
             return Err(TierError::Store(TURNED_OFF.into()));
         };
         let what = "read the newest backup".to_owned();

@@ -23,6 +23,7 @@ use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_protocol::types::TopicId;
 use ottla_service::{Board, CopyKind, Failure, JobHandle, Lane};
 use ottla_store::Store;
+use ottla_store::owner::Standing;
 use parking_lot::Mutex;
 
 use crate::format::Topic;
@@ -58,6 +59,8 @@ pub struct View {
     /// The broker that writes manifests.
     pub manifest_writer: i32,
     pub archive_id: Option<String>,
+    /// Whether this broker may write to the archive and delete from it.
+    pub standing: Standing,
     /// Whether any topic has a tier in the archive. The brokers then refuse to start a new one.
     pub has_tier: bool,
     pub interval: Duration,

@@ -73,6 +73,7 @@ impl Host for BrokerHost {
             cluster_id: Arc::clone(&image.cluster_id),
             manifest_writer: pick_owner([], &able)?.0,
             archive_id: archive.id.clone(),
+            standing: ottla_store::owner::Standing::Unowned,
             has_tier,
             interval: archive.interval,
             keep: archive.keep,

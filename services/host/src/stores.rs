@@ -36,7 +36,11 @@ impl Stores {
 
     pub(crate) fn tier(&self) -> Option<TierStore> {
         let store = self.archive.clone()?;
-        Some(TierStore { store, has_backup })
+        Some(TierStore {
+            store,
+            has_backup,
+            standing: std::sync::Arc::new(Default::default),
+        })
     }
 }
 

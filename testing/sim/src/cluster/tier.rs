@@ -136,6 +136,7 @@ impl Run {
             machine.services.tier_store = Some(TierStore {
                 store: store.store(&machine.id.to_string()),
                 has_backup: store::has_backup,
+                standing: Arc::new(|| ottla_store::owner::Standing::Unowned),
             });
             machine.second_disk = (seed % 5 == 3).then(|| MemoryDisk::with_seed(seed));
         }

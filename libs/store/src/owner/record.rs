@@ -1,0 +1,90 @@
+//! The owner records in a store. The newest one describes all branches.
+
+use serde::{Deserialize, Serialize};
+
+use super::Branch;
+use crate::{MarkerKind, Store, StoreResult};
+
+const SIZE_BYTES_MAX: u64 = 4 << 20;
+/// How many records a reader tries, from the newest back, before it gives up on damaged ones.
+const READ_RECORDS_MAX: usize = 8;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    pub sequence: u64,
+    /// The token of the store's first record.
+    pub lineage: u64,
+    pub time_ms: i64,
+    /// How often the writer of this record looks for the next one.
+    pub period_ms: u64,
+    /// The branch of the owner. During a conflict, it is the branch from before the conflict.
+    pub owner: Branch,
+    /// The conflict mark: when a cluster noticed a rival. Only a take-over removes it.
+    pub conflict_ms: Option<i64>,
+    pub take_overs: u32,
+    /// How each branch except branch 0 began, oldest first.
+    pub claims: Vec<Claim>,
+    /// The branches that may write, each with the random token of its last record.
+    pub writers: Vec<(Branch, u64)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Claim {
+    pub branch: Branch,
+    pub parent: Branch,
+    pub time_ms: i64,
+    pub cause: Cause,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Cause {
+    /// Two clusters wrote as the parent, and this is one of them. If it later ends the conflict
+    /// with a take-over, it keeps this branch.
+    Conflict,
+    /// A cluster that had never written to the store took it over. The parent is the owner before.
+    TakeOver,
+    /// A cluster that had lost the store to a take-over took it back. The parent is its own former
+    /// branch.
+    Return,
+}
+
+pub(super) fn folder(kind: MarkerKind) -> &'static str {
+    match kind {
+        MarkerKind::Archive => "owner",
+        MarkerKind::Tables => ".ottla/owner",
+    }
+}
+
+pub(super) fn path(kind: MarkerKind, sequence: u64) -> String {
+    format!("{}/{sequence:020}.json", folder(kind))
+}
+
+/// Returns the sequence numbers of the store's records, in ascending order.
+pub(super) fn sequences(store: &Store, kind: MarkerKind) -> StoreResult<Vec<u64>> {
+    let names = store.list(folder(kind), None)?;
+    let stems = names.iter().filter_map(|name| name.strip_suffix(".json"));
+    let stems = stems.filter(|stem| stem.len() == 20);
+    Ok(stems.filter_map(|stem| stem.parse().ok()).collect())
+}
+
+/// Returns the newest of these records that is intact.
+pub(super) fn newest(
+    store: &Store,
+    kind: MarkerKind,
+    sequences: &[u64],
+) -> StoreResult<Option<Record>> {
+    for sequence in sequences.iter().rev().take(READ_RECORDS_MAX) {
+        let bytes = store.get(&path(kind, *sequence), SIZE_BYTES_MAX)?;
+        let record = serde_json::from_slice::<Record>(&bytes.unwrap_or_default()).ok();
+        if let Some(record) = record.filter(|record| record.sequence == *sequence) {
+            return Ok(Some(record));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the newest owner record, or `None` if the store has no owner.
+pub fn read(store: &Store, kind: MarkerKind) -> StoreResult<Option<Record>> {
+    newest(store, kind, &sequences(store, kind)?)
+}
