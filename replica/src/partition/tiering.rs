@@ -298,8 +298,13 @@ impl Partition {
 
     /// Stops reading the records below `end` from this disk. The caller has proven that the store
     /// has them. Returns false if a checkpoint would allow it to release more. Blocks on the disk,
-    /// but without the partition's lock.
-    pub fn release_to_tier(&self, end: Offset) -> Result<bool, PartitionError> {
+    /// but without the partition's lock. If the tier `has_other_records`, the local ones are copied
+    /// to the quarantine first.
+    pub fn release_to_tier(
+        &self,
+        end: Offset,
+        has_other_records: bool,
+    ) -> Result<bool, PartitionError> {
         // After a crash, the log must still reach its recorded local start.
         let (timeline, offsets, is_all) = self.with_lock_timeout(|inner, _| {
             let log = inner.log()?;
@@ -310,6 +315,13 @@ impl Partition {
         })?;
         if offsets.is_empty() {
             return Ok(is_all);
+        }
+        if has_other_records {
+            let now_ms = self.context.clock.wall_ms();
+            let folder = self.with(|inner, _| -> Result<_, PartitionError> {
+                Ok(inner.log()?.quarantine_from(offsets.start, now_ms)?)
+            })?;
+            self.report_quarantine(&folder);
         }
         timeline.write_local_start(offsets.end)?;
         self.with_lock_timeout(|inner, _| {
@@ -389,6 +401,53 @@ impl Partition {
         let bytes = self.read_all_from(offset, 1)?.0;
         let first = batches(&bytes).next().map(|batch| self.check_crc(batch));
         Ok(first.transpose()?.map(|batch| *batch.header()))
+    }
+
+    /// Like [`Partition::batch_at`], on any replica, also on a leader that is behind its tier.
+    /// Returns `None` if the offset is not local, or if the batch is damaged.
+    pub fn local_batch_at(&self, offset: Offset) -> Result<Option<BatchHeader>, PartitionError> {
+        self.with(|inner, _| {
+            let log = inner.log()?;
+            let end = log.log_end_offset();
+            if !(log.local_log_start_offset()..end).contains(&offset) {
+                return Ok(None);
+            }
+            let Some(data) = log.read(offset, 1, end, true)?.data.into_iter().next() else {
+                return Ok(None);
+            };
+            let bytes = self.bytes_of(data)?;
+            let first = batches(&bytes).next().filter(|batch| batch.crc_is_valid());
+            Ok(first.map(|batch| *batch.header()))
+        })
+    }
+
+    /// Returns the end of the local records that have the same leader epochs as a tier with these
+    /// offsets.
+    pub fn end_of_same_epochs(
+        &self,
+        epochs: EpochHistory,
+        offsets: Range<Offset>,
+    ) -> Result<Offset, PartitionError> {
+        let tier = TierBoundary {
+            log_start: offsets.start,
+            local_start: offsets.end,
+            epochs,
+            producers: Vec::new(),
+        };
+        self.with_lock_timeout(|inner, _| {
+            let log = inner.log()?;
+            Ok(divergence(log, &tier).unwrap_or(log.log_end_offset().min(offsets.end)))
+        })
+    }
+
+    fn report_quarantine(&self, folder: &str) {
+        let dir = self.log_dir();
+        tracing::error!(
+            partition = ?self, log_dir = %dir.path, folder,
+            "the tier has other records than the local log, whose records may have been committed \
+             and are now in the quarantine"
+        );
+        dir.incidents.refresh();
     }
 
     /// Returns whether a producer's first marker from `offset` on is a commit, or `None` if the log
@@ -504,11 +563,15 @@ impl Partition {
     /// A log that disagrees with the tier is restarted at the end of the tier. Records that differ
     /// from the tier's are moved to the quarantine, whose folder is returned. Then the markers that
     /// the log lacks are appended. Blocks on the disk.
+    ///
+    /// Equal leader epochs do not prove equal records if another cluster has written the tier. If
+    /// the caller `doubts_records`, the whole local log goes to the quarantine.
     pub fn catch_up_with_tier(
         &self,
         version: u64,
         epochs: EpochHistory,
         open: &[TieredTransaction],
+        doubts_records: bool,
         times: Times,
     ) -> Result<(Option<String>, Replicated), PartitionError> {
         let mut done = Replicated::default();
@@ -524,7 +587,22 @@ impl Partition {
             let mut kept = None;
             if lacks_tiered_records(inner.log()?, &state) {
                 let permit = self.decide(inner, Reason::Replication, state.start);
-                kept = inner.restart_at_tier_end(&state, &permit, epochs, open, times.now_ms)?;
+                let tier = TierBoundary {
+                    log_start: state.start,
+                    local_start: state.covered_to(),
+                    epochs,
+                    // Every replica that begins here knows the open transactions, so a later leader
+                    // notices if their markers are lost once more.
+                    producers: TierBoundary::snapshot_of(open, inner.is_mirror()),
+                };
+                let log = inner.log()?;
+                let differs_from = match doubts_records {
+                    true => Some(log.local_log_start_offset()),
+                    false => divergence(log, &tier).filter(|_| state.has_records()),
+                };
+                let folder = differs_from.map(|from| log.quarantine_from(from, times.now_ms));
+                kept = folder.transpose()?;
+                inner.restart_at_tier_end(tier, &permit)?;
                 self.note_deletion(inner);
             }
             // A mirror gets the markers from its source again, at their own offsets.
@@ -551,8 +629,8 @@ impl Partition {
             self.announce_change(effects);
             Ok(kept)
         })?;
-        if quarantine.is_some() {
-            self.log_dir().incidents.refresh();
+        if let Some(folder) = &quarantine {
+            self.report_quarantine(folder);
         }
         Ok((quarantine, done))
     }
@@ -572,35 +650,19 @@ impl Inner {
         may_write && state.has_records() && open.next().is_some()
     }
 
-    /// Empties a leader's log and begins it at the end of the tier. Returns the folder in the
-    /// quarantine, if the log had other records than the tier.
+    /// Empties a leader's log and begins it at the end of the tier.
     fn restart_at_tier_end(
         &mut self,
-        state: &TierState,
+        tier: TierBoundary,
         permit: &Permit,
-        epochs: EpochHistory,
-        open: &[TieredTransaction],
-        now_ms: i64,
-    ) -> Result<Option<String>, PartitionError> {
+    ) -> Result<(), PartitionError> {
         let epoch = self.state.leader_epoch();
-        let offset = state.covered_to();
-        // Every replica that begins here knows the open transactions, so a later leader notices if
-        // their markers are lost once more.
-        let producers = TierBoundary::snapshot_of(open, self.is_mirror());
+        let offset = tier.local_start;
         let log = self.log_mut()?;
-        let boundary = TierBoundary {
-            log_start: state.start,
-            local_start: offset,
-            epochs,
-            producers,
-        };
-        let differs_from = divergence(log, &boundary).filter(|_| state.has_records());
-        let kept = differs_from.map(|from| log.quarantine_from(from, now_ms));
-        let kept = kept.transpose()?;
-        log.restart_at_boundary(boundary, permit)?;
+        log.restart_at_boundary(tier, permit)?;
         log.assign_leader_epoch(epoch);
         self.state.restarted_as_leader(offset);
-        Ok(kept)
+        Ok(())
     }
 
     pub(super) fn tier_covered_to(&self) -> Offset {

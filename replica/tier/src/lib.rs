@@ -10,6 +10,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
 mod cache;
+mod comparison;
 mod deleted_topics;
 mod disk_cache;
 mod error;

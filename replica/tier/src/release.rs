@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use ottla_controller::tier::TierState;
+use ottla_protocol::continuity::Comparison;
 use ottla_protocol::types::Offset;
 use ottla_replica::flusher::Job;
 use ottla_replica::partition::Partition;
@@ -39,8 +40,12 @@ impl Tier {
             self.complete_window_unless_damaged(partition).await?;
             lack = self.first_lack(partition.key(), state, &offsets).await?;
             let end = lack.as_ref().map_or(offsets.end, |it| it.offsets.start);
-            if end > offsets.start && !partition.release_to_tier(Offset(end))? {
-                self.flush.push(Job::Checkpoint(Arc::clone(partition)));
+            if end > offsets.start {
+                let released = offsets.start..end;
+                let differs = self.has_other_records(partition, state, released).await?;
+                if !partition.release_to_tier(Offset(end), differs)? {
+                    self.flush.push(Job::Checkpoint(Arc::clone(partition)));
+                }
             }
         }
         if partition.has_released_segments()
@@ -49,6 +54,23 @@ impl Tier {
             self.flush.push(Job::Checkpoint(Arc::clone(partition)));
         }
         Ok(lack)
+    }
+
+    /// Whether an object with some of these offsets differs from the log.
+    async fn has_other_records(
+        &self,
+        partition: &Partition,
+        state: &TierState,
+        offsets: Range<i64>,
+    ) -> Result<bool, TierError> {
+        let of = partition.key();
+        let root = self.root(of, state).await?;
+        for entry in self.entries(of, &root, offsets, usize::MAX).await? {
+            if self.compare_end(partition, &entry).await? == Comparison::Different {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     async fn first_lack(

@@ -846,3 +846,38 @@ fn a_deletion_is_complete_when_the_in_sync_followers_have_reported_it() {
     leader.assign(role(1, 2, 2), Instant::now());
     assert!(is_complete().is_err());
 }
+
+#[test]
+fn a_leader_behind_a_tier_of_the_same_epoch_quarantines_its_log_if_the_records_differ() {
+    use ottla_controller::tier::{TierIndex, TierState};
+
+    for doubts_records in [false, true] {
+        let leader = replica(1);
+        append(&leader, b"a");
+        append(&leader, b"b");
+        let epochs = leader.leader_epochs().unwrap();
+        let index = TierIndex {
+            version: 1,
+            root: Some("root".into()),
+            end: Offset(10),
+            last_epoch: Some(LeaderEpoch(1)),
+            ..TierIndex::default()
+        };
+        let start = Offset::ZERO;
+        leader
+            .set_tier(Arc::new(TierState { start, index }))
+            .unwrap();
+        assert!(leader.is_behind_tier());
+        let end = leader.end_of_same_epochs(epochs.clone(), start..Offset(10));
+        assert_eq!(end.unwrap(), Offset(2));
+        let last = leader.local_batch_at(Offset(1)).unwrap().unwrap();
+        assert_eq!(last.base_offset, Offset(1));
+        let times = Times {
+            now: Instant::now(),
+            now_ms: 1,
+        };
+        let caught_up = leader.catch_up_with_tier(1, epochs, &[], doubts_records, times);
+        assert_eq!(caught_up.unwrap().0.is_some(), doubts_records);
+        assert_eq!(leader.marks().unwrap().log_end_offset, Offset(10));
+    }
+}

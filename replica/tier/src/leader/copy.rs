@@ -5,11 +5,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
-use bytes::Bytes;
 use ottla_protocol::record::inspect;
 use ottla_protocol::types::Offset;
 use ottla_replica::partition::TierView;
-use ottla_storage::archive::{Draft, Name, Piece, batches, decode, folder};
+use ottla_storage::archive::{Draft, Name, Piece, batches, folder};
 use ottla_storage::log::AbortedTransaction;
 
 use super::{Edit, Leader};
@@ -405,7 +404,7 @@ impl<'a> Leader<'a> {
         let Some(best) = best.filter(|_| self.tier.hold.is_archived(&self.partition.topic)) else {
             return Ok(None);
         };
-        let mut pieces = match self.download(best).await {
+        let mut pieces = match self.tier.read_object(self.of, best).await {
             Err(TierError::Damaged(_)) => return Ok(None),
             other => other?,
         };
@@ -417,14 +416,6 @@ impl<'a> Leader<'a> {
         let used_bytes: u64 = pieces.iter().map(|it| it.batches.len() as u64).sum();
         entry.skipped_bytes = entry.size_bytes() - used_bytes;
         Ok(is_equal.then_some((entry, builder)))
-    }
-
-    /// Reads and verifies a whole object.
-    pub(super) async fn download(&self, name: &ObjectName) -> Result<Vec<Piece>, TierError> {
-        let path = format!("{}/{}", folder(self.of), name.name);
-        let bytes: Bytes = self.tier.get(&path, 0..name.seal.size_bytes).await?;
-        self.tier.status.counters.count_download(bytes.len() as u64);
-        decode(self.of, &name.name, &bytes).map_err(|flaw| TierError::damaged(&path, &flaw))
     }
 
     /// Adds the leader epochs of the copied records to the index.

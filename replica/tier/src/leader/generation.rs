@@ -5,7 +5,6 @@
 //! same records. If the log differs from the objects of a backup, because it was truncated or
 //! compacted since, the tier therefore begins a new generation and leaves the old one as it is.
 
-use bytes::Bytes;
 use ottla_protocol::continuity::{self, Continuity, Evidence, Position, compare_headers};
 use ottla_protocol::types::Offset;
 use ottla_storage::archive::{Kind, Name, decode_layout, folder, last_batch};
@@ -97,7 +96,7 @@ impl Leader<'_> {
                 copy.end = Offset(object.name.offsets.end);
                 break;
             }
-            let head = self.head_bytes(object).await?;
+            let head = self.tier.head_bytes(self.of, object).await?;
             let Some(archived) = head.and_then(|head| last_batch(&head)) else {
                 continue;
             };
@@ -124,22 +123,10 @@ impl Leader<'_> {
         let Some(first) = objects.first().filter(|_| is_new) else {
             return Ok(false);
         };
-        let head = self.head_bytes(first).await?;
+        let head = self.tier.head_bytes(self.of, first).await?;
         let layout = head.and_then(|head| decode_layout(self.of, &first.name, &head).ok());
         let metadata = layout.and_then(|pieces| pieces.into_iter().next()?.append_metadata);
         let metadata = metadata.and_then(|bytes| AppendTimeMetadata::decode(&bytes));
         Ok(metadata.is_none_or(|it| it.compaction.below < compacted_to))
-    }
-
-    /// Returns an object's verified head, or `None` if the object is damaged or gone.
-    async fn head_bytes(&self, object: &ObjectName) -> Result<Option<Bytes>, TierError> {
-        let path = format!("{}/{}", folder(self.of), object.name);
-        match self.tier.get(&path, 0..object.seal.head_bytes).await {
-            Ok(head) => Ok(decode_layout(self.of, &object.name, &head)
-                .is_ok()
-                .then_some(head)),
-            Err(TierError::Damaged(_)) => Ok(None),
-            Err(error) => Err(error),
-        }
     }
 }

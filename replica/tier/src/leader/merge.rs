@@ -58,7 +58,7 @@ impl Leader<'_> {
         let mut builder = Builder::new();
         let nonce = self.tier.nonce();
         for entry in run {
-            match self.download(&entry.name).await {
+            match self.tier.read_object(self.of, &entry.name).await {
                 Ok(pieces) => builder.add_object(entry, pieces, nonce),
                 Err(error @ TierError::Damaged(_)) => {
                     drop(memory);

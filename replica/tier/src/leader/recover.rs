@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_protocol::continuity::Comparison;
 use ottla_protocol::types::Offset;
 use ottla_replica::deletion::Reason;
 use ottla_replica::partition::TierView;
@@ -19,10 +20,23 @@ impl Leader<'_> {
         }
         let partition = self.partition;
         let clock = &self.tier.clock;
+        let mut doubts_records = false;
+        if self.state.has_records() {
+            let offsets = self.state.start..self.state.index.end;
+            let end = partition.end_of_same_epochs(root.epoch_history(), offsets.clone())?;
+            // A log that reaches the tier's end in the same epochs only lacks markers.
+            if offsets.start < end && end < offsets.end {
+                doubts_records = match self.tier.compare_before(partition, &root, end).await {
+                    Err(TierError::Damaged(_)) => true,
+                    compared => compared? == Comparison::Different,
+                };
+            }
+        }
         let (quarantine, appended) = partition.catch_up_with_tier(
             self.state.index.version,
             root.epoch_history(),
             &root.open_transactions(),
+            doubts_records,
             clock.times(),
         )?;
         self.tier.flush.arrange_replicated(partition, appended);
