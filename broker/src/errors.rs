@@ -145,6 +145,7 @@ error_codes! {
         ReservedName => INVALID_TOPIC_EXCEPTION,
         NotDeleted => UNKNOWN_TOPIC_OR_PARTITION,
         DeletedSeveralTimes => INVALID_REQUEST,
+        NotAttached => POLICY_VIOLATION,
         NameCollision => INVALID_TOPIC_EXCEPTION,
         AlreadyExists => TOPIC_ALREADY_EXISTS,
         DuplicateInRequest => INVALID_REQUEST,

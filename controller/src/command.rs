@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_protocol::tiering::Attachment;
 use ottla_protocol::topic_name::TopicNameError;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId};
 use serde::{Deserialize, Serialize};
@@ -118,6 +119,8 @@ pub enum Command {
         topic_id: Option<TopicId>,
         validate_only: bool,
     },
+    /// Creates a topic that has a tier from the start. The reply is `TopicsCreated`.
+    AttachTopic(Box<AttachTopic>),
     /// Removes a hidden topic; with `only_due`, only if its time is over. The reply is
     /// `TopicsDeleted`.
     PurgeTopic {
@@ -259,6 +262,14 @@ pub struct CreateTopics {
     pub topics: Vec<NewTopic>,
     /// The partition count and replication factor for topics that specify -1.
     pub defaults: TopicDefaults,
+    pub validate_only: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct AttachTopic {
+    pub topic: NewTopic,
+    pub attachment: Attachment,
+    /// The reply has the topic id also in this case.
     pub validate_only: bool,
 }
 
@@ -563,6 +574,8 @@ pub enum CreateTopicError {
     NotDeleted { name: Arc<str> },
     #[error("several deleted topics had the name '{name}': choose one by its id")]
     DeletedSeveralTimes { name: Arc<str> },
+    #[error("the objects cannot be attached: {why}")]
+    NotAttached { why: Arc<str> },
     #[error(transparent)]
     InvalidAssignment(#[from] AssignmentError),
     #[error(transparent)]

@@ -7,6 +7,7 @@
 //! epoch. A request with many items is decided item by item, as in Kafka. This module deliberately
 //! does not know the configuration keys: the broker validates values before it submits a command.
 
+mod attach;
 mod brokers;
 mod configs;
 mod deleted_records;
@@ -132,6 +133,7 @@ pub fn decide(
         } => reassignment::reassign(image, limits, partitions, *may_change_factor, *is_limited),
         Command::ChangeNode { node_id, change } => nodes::change(image, limits, *node_id, *change),
         Command::CreateTopics(request) => topics::create(image, limits, request, now_ms, rng),
+        Command::AttachTopic(request) => attach::attach(image, limits, request, rng),
         Command::DeleteTopics { topics } => topics::delete(image, topics),
         Command::HideTopics {
             topics,

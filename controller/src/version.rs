@@ -57,6 +57,8 @@ impl Level {
     pub const SERVICES: Level = Level(2);
     /// From this level on, the metadata has the losses of copies that an operator has acknowledged.
     pub const ACKNOWLEDGED_LOSSES: Level = Level(2);
+    /// From this level on, a restore may create a topic on the tier of a lost one.
+    pub const ATTACHED_TIERS: Level = Level(2);
     /// From this level on, a follower that starts anew gets the leader epoch of the record before
     /// the log start offset.
     pub const INHERITED_EPOCHS: Level = Level(2);
@@ -136,6 +138,7 @@ impl Command {
             | Command::HideTopics { .. }
             | Command::UndeleteTopic { .. }
             | Command::PurgeTopic { .. } => Level::OPERATIONS,
+            Command::AttachTopic(_) => Level::ATTACHED_TIERS,
             Command::AlterTier(_) => Level::TIERS,
             Command::DeleteRecords { .. } => Level::DELETED_RECORDS,
             Command::ReportServices { .. } => Level::SERVICES,

@@ -96,6 +96,9 @@ private_tags! {
 
     /// In the only topic of the request: undelete it. The value is its id, or zeros.
     UNDELETE_TAG: i32 = 10_000 in CreateTopics, level 0;
+    /// In the only topic of the request, as JSON: the id and the tiers of a lost topic, on whose
+    /// objects this one is created.
+    ATTACH_TAG: i32 = 10_001 in CreateTopics, level 2;
     /// In the request: the topics cannot be undeleted. If the value is the byte 1, the only topic
     /// is the id of one that is already deleted.
     PURGE_TAG: i32 = 10_000 in DeleteTopics, level 0;

@@ -1,7 +1,9 @@
 //! The figures of a tiered partition, which a broker reports as JSON in a tagged field and in its
-//! metrics.
+//! metrics, and the tiers that a restore attaches to a new topic.
 
 use serde::{Deserialize, Serialize};
+
+use crate::types::{LeaderEpoch, Offset, TopicId};
 
 /// The state of one replica of a tiered partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,4 +44,35 @@ impl TierReads {
         let all = hits + self.store_bytes as f64;
         (all > 0.0).then(|| (100.0 * hits / all).round() as u64)
     }
+}
+
+/// The tiers with which a restore creates a topic.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Attachment {
+    /// The id of the lost topic, which its objects name.
+    pub topic_id: TopicId,
+    /// The branch that owns the store in which the restore has found the objects.
+    pub branch: u16,
+    /// The highest leader epoch that the lost topic is known to have had.
+    pub last_epoch: LeaderEpoch,
+    /// One tier for each partition.
+    pub tiers: Vec<AttachedTier>,
+}
+
+/// The summary of an index that a restore has written, as the metadata keeps it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AttachedTier {
+    /// It is above the versions of all other indexes of the partition.
+    pub version: u64,
+    /// The name of the root, or `None` if the partition begins without a tier.
+    pub root: Option<String>,
+    pub start: Offset,
+    pub end: Offset,
+    /// The leader epoch of the record before `end`.
+    pub last_epoch: Option<LeaderEpoch>,
+    pub size_bytes: u64,
+    pub objects: u64,
+    /// The age and size of the first object.
+    pub oldest_ms: i64,
+    pub oldest_bytes: u64,
 }

@@ -106,6 +106,7 @@ fn rows() -> Vec<(Box<dyn ToErrorCode>, ErrorCode)> {
         CreateTopicError::ReservedName { name: name.clone() } => INVALID_TOPIC_EXCEPTION;
         CreateTopicError::NotDeleted { name: name.clone() } => UNKNOWN_TOPIC_OR_PARTITION;
         CreateTopicError::DeletedSeveralTimes { name: name.clone() } => INVALID_REQUEST;
+        CreateTopicError::NotAttached { why: "they are in use".into() } => POLICY_VIOLATION;
         CreateTopicError::CountsWithAssignment => INVALID_REQUEST;
         CreateTopicError::InvalidAssignment(AssignmentError::NotConsecutive)
             => INVALID_REPLICA_ASSIGNMENT;

@@ -1,6 +1,7 @@
 //! Scenario tests of decisions (a command in, records and a reply out), and properties that hold
 //! for any sequence of commands.
 
+mod attach;
 pub(crate) mod laws;
 mod longest_log;
 mod nodes;

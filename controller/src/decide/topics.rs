@@ -48,7 +48,8 @@ pub(super) fn create(
                     return created(topic, TopicId::ZERO, &shape);
                 }
                 let id = new_topic_id(image, now_ms, rng);
-                append_topic(image, topic, id, &shape, &ring, rng, &mut records);
+                let epoch = super::mirrors::first_epoch(&topic.name, &topic.configs);
+                append_topic(image, topic, (id, epoch), &shape, &ring, rng, &mut records);
                 created(topic, id, &shape)
             })
         };
@@ -58,6 +59,28 @@ pub(super) fn create(
         records,
         reply: CommandReply::TopicsCreated(results),
     }
+}
+
+/// Creates one topic with an unused id and a first leader epoch that the caller has chosen. The
+/// topic must name its numbers of partitions and replicas.
+pub(super) fn create_with_id(
+    image: &MetadataImage,
+    limits: &Limits,
+    topic: &NewTopic,
+    id: TopicId,
+    epoch: LeaderEpoch,
+    rng: &mut impl Rng,
+    records: &mut Vec<MetadataRecord>,
+) -> Result<CreatedTopic, CreateTopicError> {
+    let ring = BrokerRing::new(image);
+    let defaults = TopicDefaults {
+        partitions: -1,
+        replication_factor: -1,
+    };
+    let progress = &mut Progress::default();
+    let shape = check(image, limits, defaults, topic, &ring, progress)?;
+    append_topic(image, topic, (id, epoch), &shape, &ring, rng, records);
+    Ok(created(topic, id, &shape))
 }
 
 /// The partition layout of a validated topic.
@@ -200,7 +223,7 @@ fn created(topic: &NewTopic, topic_id: TopicId, shape: &Shape) -> CreatedTopic {
 fn append_topic(
     image: &MetadataImage,
     topic: &NewTopic,
-    topic_id: TopicId,
+    (topic_id, epoch): (TopicId, LeaderEpoch),
     shape: &Shape,
     ring: &BrokerRing,
     rng: &mut impl Rng,
@@ -214,7 +237,6 @@ fn append_topic(
         Some(assignments) => assignments.clone(),
         None => ring.place(0, shape.partitions, shape.replication_factor, rng),
     };
-    let epoch = super::mirrors::first_epoch(&topic.name, &topic.configs);
     append_partitions(image, topic_id, 0, epoch, assignments, records);
     for (name, value) in &topic.configs {
         records.push(MetadataRecord::Config {

@@ -1,15 +1,17 @@
 //! CreateTopics: submits all topics in one controller command, in which each is created or rejected
 //! independently. Responds when the topics are durable and visible on this broker, or when the
-//! request times out. With a private tag, it undeletes a topic instead.
+//! request times out. With a private tag, it undeletes a topic instead, or creates one on the
+//! tier of a lost topic.
 
-use ottla_protocol::private_tags::UNDELETE_TAG;
+use ottla_protocol::private_tags::{ATTACH_TAG, UNDELETE_TAG};
+use ottla_protocol::tiering::Attachment;
 use ottla_protocol::types::TopicId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use uuid::Uuid;
 
 use ottla_config::alter::{self, AlterError};
-use ottla_controller::command::{CreateTopicError, CreateTopics, CreatedTopic, NewTopic};
+use ottla_controller::command::{AttachTopic, CreateTopicError, CreateTopics, CreatedTopic, NewTopic};
 use ottla_controller::{Command, CommandReply};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -43,13 +45,17 @@ pub fn handle(
     let repeated = repeated_names(&request.topics);
     let mut rejected = BTreeMap::new();
     let mut accepted = Vec::new();
+    let mut attachment = None;
     let undelete = undelete_command(&request);
     for topic in request.topics.iter().filter(|_| undelete.is_none()) {
         let name = owned(&topic.name.0);
         let checked = if repeated.contains(&name) {
             Err(CreateTopicError::DuplicateInRequest { name: name.clone() }.into())
         } else {
-            new_topic(&topics, topic)
+            attachment_of(topic, request.topics.len()).and_then(|found| {
+                attachment = found;
+                new_topic(&topics, topic)
+            })
         };
         match checked {
             Ok(topic) => accepted.push(topic),
@@ -64,7 +70,14 @@ pub fn handle(
         let results = Ok(BTreeMap::new());
         return Reply::Now(response(&broker, version, &order, rejected, &results));
     }
-    let command = undelete.unwrap_or_else(|| {
+    let attach = attachment.and_then(|attachment| {
+        Some(Command::AttachTopic(Box::new(AttachTopic {
+            topic: accepted.pop()?,
+            attachment,
+            validate_only: request.validate_only,
+        })))
+    });
+    let command = undelete.or(attach).unwrap_or_else(|| {
         Command::CreateTopics(CreateTopics {
             topics: accepted,
             defaults: defaults(topics.config),
@@ -90,6 +103,17 @@ fn undelete_command(request: &CreateTopicsRequest) -> Option<Command> {
         topic_id: Some(TopicId(id)).filter(|id| !id.is_zero()),
         validate_only: request.validate_only,
     })
+}
+
+/// Reads the tiers of a topic that is one of `count` in its request.
+fn attachment_of(topic: &CreatableTopic, count: usize) -> Result<Option<Attachment>, Failure> {
+    let Some(json) = topic.unknown_tagged_fields.get(&ATTACH_TAG) else {
+        return Ok(None);
+    };
+    let attachment = serde_json::from_slice(json).ok().filter(|_| count == 1);
+    let message = "a topic with attached tiers must describe them, and be alone in its request";
+    let invalid = || Failure::invalid_request(message);
+    attachment.map(Some).ok_or_else(invalid)
 }
 
 fn repeated_names(topics: &[CreatableTopic]) -> BTreeSet<Arc<str>> {

@@ -9,7 +9,7 @@ use ottla_protocol::messages as api;
 use ottla_protocol::messages::describe_topic_partitions_request::TopicRequest;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_protocol::mirror::MIRROR_OF;
-use ottla_protocol::private_tags::{PURGE_TAG, UNDELETE_TAG};
+use ottla_protocol::private_tags::{ATTACH_TAG, PURGE_TAG, UNDELETE_TAG};
 use ottla_protocol::types::TopicId;
 use ottla_replica::metadata::TopicKey;
 use ottla_security::acl::{CLUSTER, ResourceType};
@@ -156,11 +156,15 @@ pub(super) fn create(
             let verb = actions::verb(if is_undelete { "undelete" } else { "create" }, is_dry_run);
             format!("{verb} topic {}", bounded(name))
         };
+        let attaches = topic.unknown_tagged_fields.contains_key(&ATTACH_TAG);
+        let attaching = || format!("attach archived records to topic {}", bounded(name));
         let right = match requester.record_action(create, name, is_allowed, action) {
             false => create,
             true if joins && !requester.may_do(link, CLUSTER, || actions::joining_link(name)) => {
                 link
             }
+            // The objects may be those of any topic in the archive.
+            true if attaches && !requester.may_do(link, CLUSTER, attaching) => link,
             true => return None,
         };
         Some(
