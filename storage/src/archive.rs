@@ -6,6 +6,7 @@
 //! appends to the object's name.
 
 mod buffers;
+pub mod index;
 mod name;
 mod object;
 mod tier_names;

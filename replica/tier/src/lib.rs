@@ -1,7 +1,7 @@
 //! Tiered storage: the archive's objects as the cold part of a log. The design is in
 //! `docs/contributing/adr/0034-the-tier-is-a-prefix-of-every-leaders-log.md`.
 //!
-//! A partition's leader copies stable records to objects, lists them in an index (`index.rs`) and
+//! A partition's leader copies stable records to objects, lists them in an index and
 //! commits the name of that index to the metadata (`leader.rs`). Each replica then releases its own
 //! segments (`release.rs`). Readers get the records back through a cache (`read.rs`).
 //!
@@ -17,7 +17,6 @@ mod error;
 mod first_check;
 mod garbage;
 mod history;
-mod index;
 mod jobs;
 mod leader;
 mod loader;
@@ -44,6 +43,7 @@ use ottla_replica::partition::map::PartitionMap;
 use ottla_replica::retention::Retention;
 use ottla_replica::throttle::Budget;
 use ottla_service::Board;
+use ottla_storage::archive::index;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};

@@ -11,7 +11,9 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use ottla_config::alter::{self, AlterError};
-use ottla_controller::command::{AttachTopic, CreateTopicError, CreateTopics, CreatedTopic, NewTopic};
+use ottla_controller::command::{
+    AttachTopic, CreateTopicError, CreateTopics, CreatedTopic, NewTopic,
+};
 use ottla_controller::{Command, CommandReply};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};

@@ -37,7 +37,9 @@ impl RequestContext<'_> {
             return self.submit(command, timeout_ms, translate);
         };
         let key = match command {
-            Command::CreateTopics(_) | Command::AttachTopic(_) | Command::UndeleteTopic { .. } => CreateTopicsRequest::KEY,
+            Command::CreateTopics(_) | Command::AttachTopic(_) | Command::UndeleteTopic { .. } => {
+                CreateTopicsRequest::KEY
+            }
             Command::DeleteTopics { .. }
             | Command::HideTopics { .. }
             | Command::PurgeTopic { .. } => DeleteTopicsRequest::KEY,

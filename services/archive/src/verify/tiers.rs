@@ -13,7 +13,7 @@ use super::{LISTINGS_MAX, Verdict, judge};
 use crate::catalog::{Catalog, Cause, Object, missing};
 use crate::format::Name;
 
-/// The fields of a root or a page that name other objects (`replica/tier/src/index.rs`).
+/// The fields of a root or a page that name other objects (`storage/src/archive/index.rs`).
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Index {

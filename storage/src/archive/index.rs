@@ -9,44 +9,45 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerId};
-use ottla_storage::archive::{IndexName, Kind, Name, Seal, checksum};
-use ottla_storage::checkpoint::EpochEntry;
-use ottla_storage::log::{AbortedTransaction, EpochHistory, Marker, TieredTransaction};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::{IndexName, Kind, Name, Seal, checksum};
+use crate::checkpoint::EpochEntry;
+use crate::log::{AbortedTransaction, EpochHistory, Marker, TieredTransaction};
+
 /// One records object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Entry {
-    pub(crate) name: ObjectName,
+pub struct Entry {
+    pub name: ObjectName,
     /// The first offset that is read from this object. The object itself may start earlier.
-    pub(crate) from: i64,
+    pub from: i64,
     /// The size of the object's batches below `from`.
     #[serde(default)]
-    pub(crate) skipped_bytes: u64,
+    pub skipped_bytes: u64,
     /// The largest timestamp in the batch headers, or -1.
-    pub(crate) largest_timestamp: i64,
+    pub largest_timestamp: i64,
     /// The time from which retention counts the object's age.
-    pub(crate) youngest_ms: i64,
+    pub youngest_ms: i64,
     /// The last known append time in the object, or -1.
-    pub(crate) appended_ms: i64,
+    pub appended_ms: i64,
     /// The producer id, first offset and marker offset of every aborted transaction that has
     /// records here, wherever its marker is.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) aborted: Vec<(i64, i64, i64)>,
+    pub aborted: Vec<(i64, i64, i64)>,
 }
 
 /// The name of a records object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub(crate) struct ObjectName {
-    pub(crate) name: Name,
-    pub(crate) seal: Seal,
+pub struct ObjectName {
+    pub name: Name,
+    pub seal: Seal,
 }
 
 impl ObjectName {
     /// Returns `None` for a note.
-    pub(crate) fn new(name: Name) -> Option<ObjectName> {
+    pub fn new(name: Name) -> Option<ObjectName> {
         match name.kind {
             Kind::Records(seal) => Some(ObjectName { name, seal }),
             Kind::Damaged(_) | Kind::Removed => None,
@@ -70,21 +71,21 @@ impl From<ObjectName> for String {
 }
 
 impl Entry {
-    pub(crate) fn end(&self) -> i64 {
+    pub fn end(&self) -> i64 {
         self.name.name.offsets.end
     }
 
-    pub(crate) fn offsets(&self) -> Range<i64> {
+    pub fn offsets(&self) -> Range<i64> {
         self.from..self.end()
     }
 
     /// Returns the size of the batches that are read from the object.
-    pub(crate) fn size_bytes(&self) -> u64 {
+    pub fn size_bytes(&self) -> u64 {
         (self.name.seal.size_bytes - self.name.seal.head_bytes).saturating_sub(self.skipped_bytes)
     }
 
     /// Returns the aborted transactions that have records in `offsets`.
-    pub(crate) fn aborted_in(&self, offsets: &Range<i64>) -> Vec<AbortedTransaction> {
+    pub fn aborted_in(&self, offsets: &Range<i64>) -> Vec<AbortedTransaction> {
         let overlaps = |(_, first, last): &&_| *last >= offsets.start && *first < offsets.end;
         let transaction = |&(producer_id, first, last): &(i64, i64, i64)| AbortedTransaction {
             producer_id: ProducerId(producer_id),
@@ -104,17 +105,18 @@ impl Entry {
 
 /// A page's name, and a summary of its entries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PageRef {
+pub struct PageRef {
     #[serde(with = "index_name")]
-    pub(crate) name: IndexName,
-    pub(crate) end: i64,
-    pub(crate) largest_timestamp: i64,
-    pub(crate) appended_ms: i64,
+    pub name: IndexName,
+    pub end: i64,
+    pub largest_timestamp: i64,
+    pub appended_ms: i64,
 }
 
 mod index_name {
-    use ottla_storage::archive::IndexName;
     use serde::{Deserialize, Deserializer, Serializer, de::Error};
+
+    use super::IndexName;
 
     pub(super) fn serialize<S: Serializer>(name: &IndexName, out: S) -> Result<S::Ok, S::Error> {
         out.collect_str(name)
@@ -127,47 +129,47 @@ mod index_name {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Page {
-    pub(crate) nonce: u64,
-    pub(crate) entries: Vec<Entry>,
+pub struct Page {
+    pub nonce: u64,
+    pub entries: Vec<Entry>,
 }
 
 /// A transaction whose marker the tier does not have yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Open {
-    pub(crate) producer_epoch: i16,
-    pub(crate) is_committed: bool,
+pub struct Open {
+    pub producer_epoch: i16,
+    pub is_committed: bool,
     /// Its first offset in the tier.
     #[serde(default)]
-    pub(crate) first_offset: i64,
+    pub first_offset: i64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Root {
-    pub(crate) nonce: u64,
+pub struct Root {
+    pub nonce: u64,
     /// The archive's generation in which new objects are written.
-    pub(crate) generation: u32,
+    pub generation: u32,
     /// Entries that end at or below this offset have expired, although the first page may still
     /// list them.
-    pub(crate) start: i64,
-    pub(crate) end: i64,
+    pub start: i64,
+    pub end: i64,
     /// From this offset on, the entries have every record that the log ever had. Another object
     /// with such offsets is therefore a duplicate.
-    pub(crate) complete_from: i64,
-    pub(crate) size_bytes: u64,
-    pub(crate) objects: u64,
+    pub complete_from: i64,
+    pub size_bytes: u64,
+    pub objects: u64,
     /// Each leader epoch with its first offset.
-    pub(crate) epochs: Vec<(i32, i64)>,
+    pub epochs: Vec<(i32, i64)>,
     /// The transactions whose markers lie beyond `end`, by producer id.
     #[serde(default)]
-    pub(crate) open: BTreeMap<i64, Open>,
-    pub(crate) pages: Vec<PageRef>,
+    pub open: BTreeMap<i64, Open>,
+    pub pages: Vec<PageRef>,
     /// The entries after those of the pages.
-    pub(crate) recent: Vec<Entry>,
+    pub recent: Vec<Entry>,
 }
 
 /// Returns the name and content of a root or a page.
-pub(crate) fn encode(
+pub fn encode(
     value: &impl Serialize,
     version: u64,
     from: i64,
@@ -200,26 +202,26 @@ fn are_ordered(entries: &[Entry]) -> bool {
 const DISORDERED: &str = "lists objects out of order";
 
 impl Page {
-    pub(crate) fn decode(name: &IndexName, bytes: &[u8]) -> Result<Page, &'static str> {
+    pub fn decode(name: &IndexName, bytes: &[u8]) -> Result<Page, &'static str> {
         let page: Page = decode(name, bytes)?;
         are_ordered(&page.entries).then_some(page).ok_or(DISORDERED)
     }
 }
 
 impl Root {
-    pub(crate) fn decode(name: &IndexName, bytes: &[u8]) -> Result<Root, &'static str> {
+    pub fn decode(name: &IndexName, bytes: &[u8]) -> Result<Root, &'static str> {
         let root: Root = decode(name, bytes)?;
         let is_ordered = are_ordered(&root.recent) && root.pages.is_sorted_by(|a, b| a.end < b.end);
         is_ordered.then_some(root).ok_or(DISORDERED)
     }
 
     /// Returns the first page that ends after `offset`.
-    pub(crate) fn page_after(&self, offset: i64) -> Option<&PageRef> {
+    pub fn page_after(&self, offset: i64) -> Option<&PageRef> {
         self.pages
             .get(self.pages.partition_point(|page| page.end <= offset))
     }
 
-    pub(crate) fn epoch_history(&self) -> EpochHistory {
+    pub fn epoch_history(&self) -> EpochHistory {
         let entry = |&(epoch, start): &(i32, i64)| EpochEntry {
             epoch: LeaderEpoch(epoch),
             start_offset: Offset(start),
@@ -227,12 +229,12 @@ impl Root {
         EpochHistory::from_entries(self.epochs.iter().map(entry).collect()).unwrap_or_default()
     }
 
-    pub(crate) fn set_epoch_history(&mut self, epochs: &EpochHistory) {
+    pub fn set_epoch_history(&mut self, epochs: &EpochHistory) {
         let entries = epochs.entries().iter();
         self.epochs = entries.map(|it| (it.epoch.0, it.start_offset.0)).collect();
     }
 
-    pub(crate) fn open_transactions(&self) -> Vec<TieredTransaction> {
+    pub fn open_transactions(&self) -> Vec<TieredTransaction> {
         let transaction = |(&id, open): (&i64, &Open)| TieredTransaction {
             first_offset: Offset(open.first_offset),
             marker: Marker {
@@ -247,7 +249,7 @@ impl Root {
     }
 
     /// Adds an entry among the recent ones.
-    pub(crate) fn insert(&mut self, entry: Entry) {
+    pub fn insert(&mut self, entry: Entry) {
         self.size_bytes += entry.size_bytes();
         self.objects += 1;
         self.end = self.end.max(entry.end());
@@ -256,21 +258,21 @@ impl Root {
     }
 
     /// Removes the recent entries that lie within `offsets`, and returns them.
-    pub(crate) fn remove(&mut self, offsets: &Range<i64>) -> Vec<Entry> {
+    pub fn remove(&mut self, offsets: &Range<i64>) -> Vec<Entry> {
         let is_within = |it: &mut Entry| offsets.start <= it.from && it.end() <= offsets.end;
         let removed = Vec::from_iter(self.recent.extract_if(.., is_within));
         removed.iter().for_each(|entry| self.uncount(entry));
         removed
     }
 
-    pub(crate) fn uncount(&mut self, entry: &Entry) {
+    pub fn uncount(&mut self, entry: &Entry) {
         self.size_bytes = self.size_bytes.saturating_sub(entry.size_bytes());
         self.objects = self.objects.saturating_sub(1);
     }
 
     /// Takes the oldest recent entries for a new page, if they fill `page_bytes` and leave at least
     /// `kept` entries or as many bytes again.
-    pub(crate) fn take_page(&mut self, page_bytes: u64, kept: usize) -> Option<Vec<Entry>> {
+    pub fn take_page(&mut self, page_bytes: u64, kept: usize) -> Option<Vec<Entry>> {
         let mut weight_bytes = 0;
         let count = 1 + self.recent.iter().position(|entry| {
             weight_bytes += entry.weight_bytes();
@@ -284,6 +286,6 @@ impl Root {
 }
 
 /// Returns the entries that end after `offset`.
-pub(crate) fn after(entries: &[Entry], offset: i64) -> &[Entry] {
+pub fn after(entries: &[Entry], offset: i64) -> &[Entry] {
     &entries[entries.partition_point(|entry| entry.end() <= offset)..]
 }
