@@ -102,6 +102,39 @@ fn brokers_prune_their_archive() {
 }
 
 #[test]
+fn a_deleted_key_leaves_the_archive_with_a_base_and_the_records_of_a_window_stay() {
+    require!(JQ);
+    let script = r#"ottla topic create t -p 1 $COMPACT -c delete.retention.ms=100
+        ottla topic create w -p 1 $COMPACT -c ottla.state.window.ms=1h
+        put w a=old; put w a=new; put t person=secret b=1
+        await 'grep -rqa secret archive/topics'
+        is "$(jq .format archive/ottla-archive.json)" 1
+        put t person=
+        await 'put t b=2; put w c=1; ! grep -rqaE "person|secret" archive/topics'
+        is "$(jq .format archive/ottla-archive.json)" 2
+        await '[ "$(alone dump t)" = b=2 ]'
+        grep -rqa old archive/topics"#;
+    run_with(&["ottla.archive.keep.ms=1000"], true, script);
+}
+
+#[test]
+fn many_backups_by_command_make_a_base_and_all_times_stay_until_a_prune() {
+    require!(JQ);
+    let script = r#"ottla topic create t -p 1 -c cleanup.policy=compact
+        objects() { ls archive/topics/*/0/*.records | wc -l; }
+        for i in $(seq 17); do put t a=$i; ottla backup create archive --topics t; done
+        is "$(objects) $(jq .format archive/ottla-archive.json)" '17 1'
+        put t a=18; between=$(now); put t a=19; ottla backup create archive --topics t
+        is "$(objects) $(jq .format archive/ottla-archive.json)" '18 2'
+        is "$(alone dump t --at $between)" a=18
+        ottla backup verify archive
+        await 'ottla backup prune archive --keep 1s; [ $(objects) = 1 ]'
+        ottla backup verify archive
+        is "$(alone dump t)" a=19"#;
+    run(false, script);
+}
+
+#[test]
 fn what_the_archive_lacks_is_refused_with_cuts_that_it_has() {
     require!(CURL, JQ, KCAT);
     let script = r#"ottla topic create c -p 1 $COMPACT; ottla topic create t -p 1

@@ -175,7 +175,7 @@ fn a_wrong_place_is_refused_with_its_cause_and_left_as_it_is() {
         ls -A a | is photo.jpg
         echo '{"format": 1, "cluster_id": "other"}' >a/ottla-archive.json
         says 4 'another cluster' create
-        echo '{"format": 2}' >a/ottla-archive.json; says 1 'has format 2' verify
+        echo '{"format": 3}' >a/ottla-archive.json; says 1 'has format 3' verify
         says 2 'neither a directory' ottla backup create gs://bucket
         export AWS_ENDPOINT_URL=http://$HTTP
         for url in s3://key:hush@bucket 's3://bucket?secret_access_key=hush'; do

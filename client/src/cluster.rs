@@ -27,6 +27,7 @@ pub use groups::ListedGroup;
 
 use crate::error::{Error, ErrorKind, Outcome, Reason};
 
+pub(crate) const OTTLA_VERSION: &str = "ottla.version";
 /// The maximum number of brokers that are queried in parallel.
 const THREADS_MAX: usize = 32;
 
@@ -139,6 +140,14 @@ impl Cluster {
     /// Whether the bootstrap broker supports any version of `api_key`.
     pub fn serves(&mut self, api_key: i16) -> bool {
         self.seed().is_ok_and(|seed| seed.serves(api_key))
+    }
+
+    /// Returns the finalized level of `ottla.version`, as the bootstrap broker knows it.
+    pub fn feature_level(&mut self) -> Outcome<i16> {
+        let response = self.any(Connection::versions_request)?;
+        let mut finalized = response.finalized_features.iter();
+        let finalized = finalized.find(|one| one.name.as_str() == OTTLA_VERSION);
+        Ok(finalized.map_or(0, |one| one.max_version_level))
     }
 
     /// Sends a request to any broker. `build` receives the negotiated version.

@@ -12,7 +12,7 @@ use ottla_protocol::messages::describe_quorum_response::PartitionData;
 use ottla_protocol::private_tags::REPORT_TAG;
 
 use super::partitions;
-use crate::cluster::{Cluster, Connection, accepted, topic_name};
+use crate::cluster::{Cluster, Connection, OTTLA_VERSION, accepted, topic_name};
 use crate::error::{Error, ErrorKind, Outcome, Reason};
 use crate::visibility::Visibility;
 
@@ -20,7 +20,6 @@ const DESCRIBE_LOG_DIRS: i16 = 35;
 const DESCRIBE_QUORUM: i16 = 55;
 const DESCRIBE_CLUSTER: i16 = 60;
 const METADATA_TOPIC: &str = "__cluster_metadata";
-const OTTLA_VERSION: &str = "ottla.version";
 /// A voter whose log is more than this many offsets behind the high watermark counts as lagging.
 const VOTER_LAG_MAX: i64 = 1_000;
 /// A voter whose last fetch is older than this also counts as lagging.

@@ -16,6 +16,7 @@ use crate::archiver::facts_for_command;
 use crate::catalog::{Catalog, Hole};
 use crate::format::Manifest;
 
+mod base;
 mod continuity;
 mod copier;
 mod goal;
@@ -123,6 +124,7 @@ pub fn create(
     for _ in 0..PASSES_MAX {
         let mut goal = Goal::now(cluster, wanted, whole)?;
         goal.check_continuity(cluster, catalog, false, &BTreeMap::new())?;
+        goal.choose_bases(cluster, catalog, None)?;
         for (of, generation) in &goal.renewed {
             copier.continue_in(*of, *generation);
         }

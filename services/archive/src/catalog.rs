@@ -7,7 +7,7 @@ use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_store::Store;
 use serde_json::{Value, json};
 
-use crate::format::VERSION;
+use crate::format::{FORMAT_WITH_BASES, VERSION};
 
 mod manifests;
 mod objects;
@@ -70,13 +70,14 @@ impl Catalog {
         };
         let identity: Value = serde_json::from_slice(&bytes).unwrap_or_default();
         match (identity["format"].as_u64(), identity["cluster_id"].as_str()) {
-            (Some(format), _) if format > VERSION.into() => Err(Error::new(
+            (Some(format), _) if format > FORMAT_WITH_BASES.into() => Err(Error::new(
                 Reason::ArchiveTooNew,
                 ErrorKind::Other,
                 format!("{url} was written by a newer version of Ottla"),
             )
             .why(format!(
-                "the archive has format {format}; this version reads formats up to {VERSION}"
+                "the archive has format {format}; this version reads formats up to \
+                 {FORMAT_WITH_BASES}"
             ))),
             (Some(1..), Some(id)) => Ok(Catalog {
                 store,
@@ -107,6 +108,21 @@ impl Catalog {
         let identity = json!({"format": VERSION, "cluster_id": cluster_id});
         store.prepare()?;
         Ok(store.put(IDENTITY, vec![format!("{identity}\n").into()])?)
+    }
+
+    /// Raises the archive's format, so that earlier releases refuse it. Call it before a base.
+    pub(crate) fn allow_bases(&self) -> Outcome {
+        let bytes = self.store.get(IDENTITY, 1 << 16)?.unwrap_or_default();
+        let mut identity: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+        match identity["format"].as_u64() {
+            None => Err(damaged(IDENTITY, "is missing or damaged")),
+            Some(format) if format >= FORMAT_WITH_BASES.into() => Ok(()),
+            Some(_) => {
+                identity["format"] = FORMAT_WITH_BASES.into();
+                let text = format!("{identity}\n");
+                Ok(self.store.put(IDENTITY, vec![text.into()])?)
+            }
+        }
     }
 
     /// Fails unless the archive belongs to this cluster.

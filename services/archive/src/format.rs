@@ -4,12 +4,14 @@
 //! no string in it becomes part of a path. Each error is a sentence fragment that the caller
 //! appends to the object's name.
 
+mod base;
 mod manifest;
 mod missed;
 
 use ottla_client::mirror::BatchRange;
 use ottla_storage::log::AppendTimeMetadata;
 
+pub use base::{Base, Volume};
 pub(crate) use manifest::left_out;
 pub use manifest::{Manifest, PartitionOffsets, Topic};
 pub use missed::{Missed, MissedCause};
@@ -17,6 +19,10 @@ pub use ottla_storage::archive::{
     Draft, Kind, Name, Piece, Seal, VERSION, batches, decode, decode_head,
 };
 pub(crate) use ottla_storage::archive::{SIZE_BYTES_MAX, checksum, last_batch};
+
+/// The format of an archive that has bases. Its objects and manifests still have [`VERSION`], but
+/// an earlier release would prune the older generations without verifying the base.
+pub const FORMAT_WITH_BASES: u32 = 2;
 
 /// Converts a piece for appending it to a mirror.
 pub fn batch_range(piece: Piece) -> BatchRange {

@@ -4,8 +4,9 @@
 //! what is pruned, then for each partition write a note and delete its objects, then delete the
 //! manifests. Only offsets that a kept manifest has passed are deleted, and the objects of topics
 //! that are gone for good (`purged.rs`), so a concurrent writer loses nothing. The objects of a
-//! tiered log stay (`in_use.rs`).
+//! tiered log stay (`in_use.rs`), and so do those that a damaged base replaces (`bases.rs`).
 
+mod bases;
 mod in_use;
 mod purged;
 
@@ -57,11 +58,16 @@ pub fn prune(catalog: &Catalog, from_ms: i64, dry_run: bool) -> Outcome<Report> 
         return Ok(Report::default());
     }
     let whole = last_whole(catalog, oldest.time_ms)?;
-    let (pruned, earlier) = choose(catalog, &oldest, whole.as_ref())?;
+    let (mut pruned, mut earlier) = choose(catalog, &oldest, whole.as_ref())?;
+    for backup in bases::irreplaceable(catalog, &oldest, &before, &pruned, dry_run)? {
+        pruned.except_ms.insert(backup.time_ms);
+        earlier.push(backup);
+    }
     // A running backup reads this record before it publishes, and `needs` finds one that has.
     if !dry_run && pruned != before {
         catalog.put_pruned(&pruned)?;
     }
+    earlier.extend(bases::overtaking(catalog, &oldest)?);
     let mut needs = needs(catalog, &before, &pruned, &oldest)?;
     if let Some(whole) = &whole {
         let partitions = purged::partitions(catalog, whole, &pruned)?;

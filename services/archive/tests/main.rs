@@ -5,6 +5,7 @@
     clippy::disallowed_types
 )]
 
+mod bases;
 mod format;
 mod past;
 mod tiered;

@@ -161,6 +161,8 @@ impl Pending {
         let unsafe_epochs = all.filter_map(|one| Some((one.id(), one.unsafe_epoch?)));
         let unsafe_epochs = BTreeMap::from_iter(unsafe_epochs);
         goal.check_continuity(&mut cluster, &location.catalog, is_first, &unsafe_epochs)?;
+        let keep_ms = view.keep.and_then(|it| i64::try_from(it.as_millis()).ok());
+        goal.choose_bases(&mut cluster, &location.catalog, keep_ms)?;
         // Below a lost mount, there was no backup to compare the logs with.
         location.check()?;
         let Manifest {

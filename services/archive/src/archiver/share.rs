@@ -149,6 +149,8 @@ impl Share {
             // A replica that was short of disk space may have compacted records that the leader
             // still has.
             let is_whole = |log: &LocalLog| archived_end.is_none() || log.compacted_to <= stored;
+            // A base must have lost all that the leader has compacted.
+            let log = log.filter(|_| renewed.is_none());
             tasks.push(Task {
                 topic: one.topic.to_string(),
                 topic_id: one.topic_id,

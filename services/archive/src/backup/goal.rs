@@ -20,7 +20,7 @@ use serde::de::IgnoredAny;
 
 use super::{PASSES_MAX, Task, is_archived, overtaken, unfinished};
 use crate::catalog::{Catalog, Part, arrange};
-use crate::format::{Manifest, PartitionOffsets, Topic};
+use crate::format::{Base, Manifest, PartitionOffsets, Topic};
 use crate::parallel::in_parallel;
 use crate::settings::Settings;
 
@@ -34,7 +34,12 @@ pub struct Goal {
     pub(crate) stored: BTreeMap<(TopicId, i32), (u32, i64)>,
     /// The partitions that continue in a later generation than that of their last backup.
     pub(crate) renewed: BTreeMap<(TopicId, i32), u32>,
-    /// For each such partition, the offset below which its last backup restores all records.
+    /// Whether the cluster's level allows bases, and the partitions that get one with this backup.
+    pub(super) has_bases: bool,
+    pub(super) bases: BTreeMap<(TopicId, i32), Base>,
+    /// How often each partition was found in a new generation while this backup waited for it.
+    pub(super) restarts: BTreeMap<(TopicId, i32), usize>,
+    /// For each renewed partition, the offset below which its last backup restores all records.
     pub(super) restorable_to: BTreeMap<(TopicId, i32), i64>,
     /// The partitions whose objects after the last backup may be of a history that the log has
     /// lost, as far as they lie below the log start offset.
@@ -293,7 +298,10 @@ impl Goal {
             } else if marks[&task.of()].needs(&(0..lost_to)) && !self.drop_if_optional(task) {
                 self.fail(task.topic_id, overtaken(task));
             }
-            self.stored.insert(task.of(), stored);
+            let listed = self.stored.insert(task.of(), stored);
+            if listed.is_some_and(|listed| listed.0 != stored.0) {
+                self.count_restart(task);
+            }
         }
         for topic in &mut self.manifest.topics {
             for (partition, marks) in (0..).zip(&mut topic.partitions) {
@@ -306,6 +314,17 @@ impl Goal {
         }
         let open = self.tasks.iter().filter(|task| self.is_open(task));
         Ok(open.cloned().collect())
+    }
+
+    /// A copy that begins again and again adds objects for ever, which would count as progress and
+    /// keep all other topics from their backup.
+    fn count_restart(&mut self, task: &Task) {
+        let restarts = self.restarts.entry(task.of()).or_default();
+        *restarts += 1;
+        if *restarts >= PASSES_MAX && self.is_open(task) && !self.drop_if_optional(task) {
+            let error = unfinished(task, "its copy began again several times");
+            self.fail(task.topic_id, error);
+        }
     }
 
     fn is_open(&self, task: &Task) -> bool {
@@ -359,6 +378,7 @@ pub(super) fn marks(bounds: &Bounds, earlier_epoch: Option<i32>) -> PartitionOff
         } else {
             WindowBound::default()
         },
+        base: Base::default(),
     }
 }
 
@@ -412,6 +432,35 @@ mod tests {
         let stored = Manifest::decode(&bytes, "cluster", 0).unwrap();
         let released = [0, 1, 2].map(|at| stored.topics[0].offsets(at).released_end());
         assert_eq!(released, [25, 28, 28]);
+    }
+
+    #[test]
+    fn a_partition_that_begins_generation_after_generation_does_not_hold_up_the_backup() {
+        let store = ottla_store::fake::Fake::immediate("/archive").store("broker");
+        let catalog = Catalog::open_for(store.clone(), "cluster").unwrap();
+        let task = Task {
+            topic: "t".to_owned(),
+            topic_id: TopicId::default(),
+            partition: 0,
+            replica: None,
+            end: 10,
+        };
+        let mut goal = Goal::default();
+        goal.manifest.topics.push(Topic {
+            name: "t".to_owned(),
+            partitions: vec![PartitionOffsets::default()],
+            ..Topic::default()
+        });
+        let folder = crate::catalog::folder(task.of());
+        goal.tasks.push(task);
+        let waits = [0, 1, 1, 2, 3, 4].map(|generation| {
+            let name = format!("{generation:06}-{:020}-{:020}-1-1-{:016x}", 5, 0, 0);
+            let path = format!("{folder}/{name}.records");
+            store.put(&path, Vec::new()).unwrap();
+            !goal.unreached(&catalog).unwrap().is_empty()
+        });
+        assert_eq!(waits, [true, true, true, true, true, false]);
+        assert!(goal.manifest.lack_of("t").is_some());
     }
 
     #[test]

@@ -21,7 +21,7 @@ use super::undecided::OpenTransactions;
 use super::{Goal, Task, deletes_own_records, incomplete, unfinished};
 use crate::as_of::{Archived, Checked};
 use crate::catalog::{Catalog, Cause, Part, arrange, unless_damaged};
-use crate::format::{Manifest, Missed, MissedCause, PartitionOffsets, Topic};
+use crate::format::{Manifest, Missed, MissedCause, PartitionOffsets, Topic, Volume};
 use crate::parallel::in_parallel;
 
 /// How long a link may take to store a gap that it has found.
@@ -66,10 +66,15 @@ impl Goal {
         let last = BTreeMap::from_iter(last.topics.iter().map(|topic| (topic.id, topic)));
         let marks = self.manifest.partition_offsets();
         let tasks = self.tasks.clone();
-        let ranges = in_parallel(&tasks, |task| {
+        let added = in_parallel(&tasks, |task| {
             let last = last.get(&task.topic_id).copied();
             self.compacted_ranges(catalog, task, last, marks[&task.of()])
         })?;
+        let mut ranges = Vec::new();
+        for (task, (compacted, volume)) in tasks.iter().zip(added) {
+            self.record_base(task, last.get(&task.topic_id).copied(), volume);
+            ranges.push(compacted);
+        }
         let copies = Vec::from_iter(tasks.iter().zip(&ranges));
         let found = in_parallel(&copies, |&(task, compacted)| {
             let last = last.get(&task.topic_id).copied();
@@ -207,14 +212,15 @@ impl Goal {
     }
 
     /// Reads the compacted ranges from the objects that this backup adds. The goal cannot tell
-    /// them: it shows only how far one replica had compacted before the copy.
+    /// them: it shows only how far one replica had compacted before the copy. It also returns the
+    /// volume of those objects.
     fn compacted_ranges(
         &self,
         catalog: &Catalog,
         task: &Task,
         last: Option<&Topic>,
         now: PartitionOffsets,
-    ) -> Outcome<Vec<CompactedRange>> {
+    ) -> Outcome<(Vec<CompactedRange>, Volume)> {
         let of = task.of();
         let before = last.map(|last| last.offsets(task.partition));
         let from = before
@@ -224,14 +230,16 @@ impl Goal {
         let may_be_compacted =
             self.is_compacted(task) || self.has_been_mirror(of) || self.compacted_to(of) > from;
         let mut ranges = Vec::new();
+        let mut volume = Volume::default();
         if now.end <= from || !may_be_compacted {
-            return Ok(ranges);
+            return Ok((ranges, volume));
         }
         let names = catalog.names(of, Some((now.generation, from)))?;
         for part in arrange(of, &names, now.generation, from..from) {
             if let Part::Object(object) = part
                 && object.offsets.start < now.end
             {
+                volume.add(1, object.size_bytes);
                 for piece in unless_damaged(catalog.outline(&object))?.unwrap_or_default() {
                     let bound = piece
                         .append_metadata
@@ -243,7 +251,7 @@ impl Goal {
                 }
             }
         }
-        Ok(ranges)
+        Ok((ranges, volume))
     }
 
     /// Returns whether the log may have had records at the backup time that `range` lacks.

@@ -42,6 +42,9 @@ pub(super) struct PartitionCopier<'a> {
     check: Check,
     /// How many times this copier has restarted from offset 0, in a new generation of objects.
     restarts: usize,
+    /// The offset below which tombstones had expired before this copier read the first records of
+    /// the generation. After a link's gap, it can be higher than the end of the compacted range.
+    purged_before_copy: Option<i64>,
 }
 
 impl<'a> PartitionCopier<'a> {
@@ -69,6 +72,7 @@ impl<'a> PartitionCopier<'a> {
             object_bytes,
             check: Check::Due,
             restarts: 0,
+            purged_before_copy: None,
         }
     }
 
@@ -158,11 +162,15 @@ impl<'a> PartitionCopier<'a> {
         };
         piece.trim(&offsets);
         if !piece.offsets.is_empty() {
+            if !range.is_lost && self.plan.tail.end == 0 && offsets.start <= piece.log_start {
+                self.purged_before_copy.get_or_insert(purged_below);
+            }
+            let harmless_below = boundary.compacted_below.max(self.purged_before_copy);
             // A tombstone may have been written and then removed by compaction without being
             // copied. A restore would resurrect its key, so copy the partition again.
             if !range.is_lost
                 && piece.log_start < offsets.start
-                && purged_below > offsets.start.max(boundary.compacted_below.unwrap_or(0))
+                && purged_below > offsets.start.max(harmless_below.unwrap_or(0))
             {
                 return self.restart_in_new_generation();
             }
@@ -273,6 +281,7 @@ impl<'a> PartitionCopier<'a> {
             .hint("raise the topic's delete.retention.ms, or --rate"));
         }
         self.draft.take();
+        self.purged_before_copy = None;
         self.plan.tail.generation = self.plan.tail.generation.saturating_add(1);
         self.plan.tail.end = 0;
         self.copied.end = 0;
@@ -293,6 +302,41 @@ mod tests {
     use ottla_protocol::batch::BatchBuilder;
 
     use super::*;
+
+    #[test]
+    fn only_tombstones_that_expire_during_a_whole_copy_make_it_begin_again() {
+        let task = Task {
+            topic: "mirror".into(),
+            topic_id: Default::default(),
+            partition: 0,
+            replica: None,
+            end: 2,
+        };
+        for (purged_below, generation) in [([5, 5], 0), ([0, 5], 1)] {
+            let plan = Plan {
+                gaps: [Gap::new(0..task.end, Boundary::default())].into(),
+                ..Plan::default()
+            };
+            let mut copier = PartitionCopier::new(&task, plan, &BufferPool::default(), usize::MAX);
+            for (from, purged_below) in (0..).zip(purged_below) {
+                let removals = ottla_storage::log::Removals {
+                    purged_below: Offset(purged_below),
+                    ..Default::default()
+                };
+                let batch = BatchBuilder::new().base_offset(Offset(from));
+                let range = BatchRange {
+                    from,
+                    end: from + 1,
+                    batches: batch.last_offset_delta(0).build().unwrap().freeze(),
+                    append_metadata: Some(AppendTimeMetadata::default().encode()),
+                    removals: Some(removals.encode()),
+                    ..BatchRange::default()
+                };
+                copier.take(range).unwrap();
+            }
+            assert_eq!(copier.plan.tail.generation, generation);
+        }
+    }
 
     #[test]
     fn a_copy_whose_end_lies_inside_a_batch_ends_with_that_batch() {

@@ -140,6 +140,11 @@ impl Catalog {
                 return Err(Error::new(Reason::BackupIncomplete, ErrorKind::Other, what));
             }
         }
+        if self.has_pruned_generation_of(&manifest, &last)? {
+            let what = "a base replaced objects of this backup while the backup was running, \
+                 and they were pruned";
+            return Err(Error::new(Reason::BackupIncomplete, ErrorKind::Other, what));
+        }
         manifest.carry(&last);
         self.put_manifest(&manifest)?;
         // Each of two concurrent writers looks for the other after it has written, so at least one
@@ -159,6 +164,21 @@ impl Catalog {
             self.put_manifest(&later)?;
         }
         Ok(())
+    }
+
+    /// Returns whether a prune has reached a base that an earlier backup finished meanwhile.
+    fn has_pruned_generation_of(&self, manifest: &Manifest, last: &Manifest) -> Outcome<bool> {
+        let last = last.partition_offsets();
+        for (of, own) in manifest.partition_offsets() {
+            if let Some(other) = last.get(&of)
+                && other.generation > own.generation
+                && other.base.replaces_ms > 0
+                && self.pruned()?.before_ms >= other.base.time_ms
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn put_manifest(&self, manifest: &Manifest) -> Outcome {

@@ -8,7 +8,7 @@ use ottla_storage::log::WindowBound;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::{Missed, VERSION, checksum};
+use super::{Base, Missed, VERSION, checksum};
 use crate::settings::Settings;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -71,6 +71,8 @@ pub struct PartitionOffsets {
     pub marker_skew_ms: Option<i64>,
     #[serde(with = "StoredWindowBound", skip_serializing_if = "is_default")]
     pub deletion: WindowBound,
+    #[serde(skip_serializing_if = "is_default")]
+    pub base: Base,
 }
 
 impl Topic {

@@ -1,8 +1,11 @@
 //! The objects that a prune must leave although no backup needs them: those of a tiered log.
 
+use std::collections::BTreeSet;
+
 use ottla_client::error::Outcome;
 use ottla_protocol::types::TopicId;
-use ottla_storage::archive::{IndexName, index_folder};
+use ottla_storage::archive::{IndexName, checksum, index_folder};
+use serde::Deserialize;
 
 use crate::catalog::Catalog;
 use crate::format::{Kind, Name};
@@ -11,6 +14,29 @@ pub(super) struct InUse {
     /// The lowest start of any root in the store. Only the cluster knows which root is committed.
     /// An upload that no root lists yet also ends above this offset.
     log_from: Option<i64>,
+    /// `None` if an index could not be read, so that any object may be part of the log.
+    superseded: Option<Superseded>,
+}
+
+/// The generations that the tier has left. It needs only those of their objects that it lists.
+struct Superseded {
+    below: u32,
+    listed: BTreeSet<String>,
+}
+
+/// The fields of a root or a page that decide this (`replica/tier/src/index.rs`).
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Index {
+    generation: u32,
+    pages: Vec<Named>,
+    #[serde(alias = "recent")]
+    entries: Vec<Named>,
+}
+
+#[derive(Deserialize)]
+struct Named {
+    name: String,
 }
 
 impl InUse {
@@ -24,12 +50,60 @@ impl InUse {
         };
         Ok(InUse {
             log_from: index.iter().filter_map(start).min(),
+            superseded: Superseded::read(catalog, of, &index)?,
         })
     }
 
-    /// The generation does not count, because a tier keeps its own when backups begin a new one.
+    /// The backups' generation does not count, because a tier keeps its objects when backups begin
+    /// a new one.
     pub(super) fn has(&self, name: &Name) -> bool {
         let is_in_log = self.log_from.is_some_and(|from| name.offsets.end > from);
-        name.kind != Kind::Removed && is_in_log
+        let is_superseded = self.superseded.as_ref().is_some_and(|it| it.has(name));
+        name.kind != Kind::Removed && is_in_log && !is_superseded
     }
+}
+
+impl Superseded {
+    fn read(
+        catalog: &Catalog,
+        of: (TopicId, i32),
+        index: &[String],
+    ) -> Outcome<Option<Superseded>> {
+        let mut below = u32::MAX;
+        let mut listed = BTreeSet::new();
+        let mut pages = BTreeSet::new();
+        for text in index.iter().filter(|text| text.ends_with(".root")) {
+            let Some(root) = read_index(catalog, of, text)?.filter(|it| it.generation > 0) else {
+                return Ok(None);
+            };
+            below = below.min(root.generation);
+            listed.extend(root.entries.into_iter().map(|it| it.name));
+            pages.extend(root.pages.into_iter().map(|it| it.name));
+        }
+        for text in pages {
+            let Some(page) = read_index(catalog, of, &text)? else {
+                return Ok(None);
+            };
+            listed.extend(page.entries.into_iter().map(|it| it.name));
+        }
+        Ok(Some(Superseded { below, listed }))
+    }
+
+    /// The note of a damaged object stays, because the index may list that object.
+    fn has(&self, name: &Name) -> bool {
+        name.generation < self.below
+            && name.size_bytes().is_some()
+            && !self.listed.contains(&name.to_string())
+    }
+}
+
+/// Returns `None` if the root or page is gone, damaged, or of a later version.
+fn read_index(catalog: &Catalog, of: (TopicId, i32), text: &str) -> Outcome<Option<Index>> {
+    let Some(name) = IndexName::parse(text) else {
+        return Ok(None);
+    };
+    let path = format!("{}/{name}", index_folder(of));
+    let bytes = catalog.store.get(&path, name.size_bytes)?;
+    let bytes = bytes.filter(|bytes| checksum(bytes) == name.checksum);
+    Ok(bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()))
 }

@@ -14,7 +14,6 @@
 //!   stopped, and `ottla.archive.id` is never reset.
 //! - A topic is undeleted after another one has had its name. Here no deleted name is used again.
 //! - A copy's own retention is lost when its source's retention changes; see [`restrict`].
-//! - An archive keeps the deleted keys and all objects of a compacted topic. Here that is no leak.
 //! - The last records of a purged topic may be missed without a report. Here only the final cleanup
 //!   purges.
 //! - So may the first records of a mirror whose link is deleted before its first backup. Here only
