@@ -7,6 +7,7 @@ use ottla_archive::format::{Base, Draft, Manifest, PartitionOffsets, Piece, Topi
 use ottla_archive::prune::prune;
 use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::types::{Offset, TopicId};
+use ottla_storage::archive::index::{Entry, Root};
 use ottla_storage::archive::{IndexName, checksum, folder, index_folder};
 use ottla_store::Store;
 use tempfile::TempDir;
@@ -143,7 +144,21 @@ fn a_tier_keeps_only_the_listed_objects_of_a_generation_that_it_has_left() {
         let archive = Archive::new();
         let unlisted = archive.base(0);
         let listed = archive.put(0, 0..5);
-        let root = format!(r#"{{"generation":{generation},"recent":[{{"name":"{listed}"}}]}}"#);
+        let entry = Entry {
+            name: listed.clone().try_into().unwrap(),
+            from: 0,
+            skipped_bytes: 0,
+            largest_timestamp: NOON_MS,
+            youngest_ms: NOON_MS,
+            appended_ms: -1,
+            aborted: Vec::new(),
+        };
+        let root = Root {
+            generation,
+            recent: vec![entry],
+            ..Root::default()
+        };
+        let root = serde_json::to_string(&root).unwrap();
         let name = IndexName {
             version: 1,
             from: 0,

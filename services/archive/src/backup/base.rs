@@ -87,7 +87,10 @@ impl Goal {
                 && let Err(error) = catalog.allow_bases()
             {
                 let error = error.summary();
-                tracing::warn!(error, "the archive gets no bases: its format cannot be raised");
+                tracing::warn!(
+                    error,
+                    "the archive gets no bases: its format cannot be raised"
+                );
                 return Ok(());
             }
             let mut generation = before.generation + 1;

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use ottla_client::error::Outcome;
 use ottla_protocol::types::TopicId;
+use ottla_storage::archive::index::{Entry, Page, Root};
 use ottla_storage::archive::{IndexName, checksum, index_folder};
-use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use crate::catalog::Catalog;
 use crate::format::{Kind, Name};
@@ -22,21 +23,6 @@ pub(super) struct InUse {
 struct Superseded {
     below: u32,
     listed: BTreeSet<String>,
-}
-
-/// The fields of a root or a page that decide this (`replica/tier/src/index.rs`).
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Index {
-    generation: u32,
-    pages: Vec<Named>,
-    #[serde(alias = "recent")]
-    entries: Vec<Named>,
-}
-
-#[derive(Deserialize)]
-struct Named {
-    name: String,
 }
 
 impl InUse {
@@ -72,19 +58,21 @@ impl Superseded {
         let mut below = u32::MAX;
         let mut listed = BTreeSet::new();
         let mut pages = BTreeSet::new();
+        let name_of = |entry: Entry| String::from(entry.name);
         for text in index.iter().filter(|text| text.ends_with(".root")) {
-            let Some(root) = read_index(catalog, of, text)?.filter(|it| it.generation > 0) else {
+            let root: Option<Root> = read_index(catalog, of, text)?;
+            let Some(root) = root.filter(|it| it.generation > 0) else {
                 return Ok(None);
             };
             below = below.min(root.generation);
-            listed.extend(root.entries.into_iter().map(|it| it.name));
-            pages.extend(root.pages.into_iter().map(|it| it.name));
+            listed.extend(root.recent.into_iter().map(name_of));
+            pages.extend(root.pages.into_iter().map(|it| it.name.to_string()));
         }
         for text in pages {
-            let Some(page) = read_index(catalog, of, &text)? else {
+            let Some(page) = read_index::<Page>(catalog, of, &text)? else {
                 return Ok(None);
             };
-            listed.extend(page.entries.into_iter().map(|it| it.name));
+            listed.extend(page.entries.into_iter().map(name_of));
         }
         Ok(Some(Superseded { below, listed }))
     }
@@ -98,7 +86,11 @@ impl Superseded {
 }
 
 /// Returns `None` if the root or page is gone, damaged, or of a later version.
-fn read_index(catalog: &Catalog, of: (TopicId, i32), text: &str) -> Outcome<Option<Index>> {
+fn read_index<T: DeserializeOwned>(
+    catalog: &Catalog,
+    of: (TopicId, i32),
+    text: &str,
+) -> Outcome<Option<T>> {
     let Some(name) = IndexName::parse(text) else {
         return Ok(None);
     };

@@ -8,6 +8,7 @@ use ottla_client::cluster::Cluster;
 use ottla_client::error::Reason;
 use ottla_client::topics;
 use ottla_platform::sleep;
+use ottla_storage::archive::folder;
 
 use super::Operator;
 use super::reads::fetch_all;
@@ -197,6 +198,9 @@ impl Operator {
     fn clean_up(&mut self, sides: &[Side]) -> Verdict {
         for &side in sides {
             self.until(|it| it.delete_link(side))?;
+            if self.shared.scenario.is_archived {
+                self.until(|it| it.check_bases(side))?;
+            }
         }
         for &side in sides {
             self.until(|it| it.purge_topics(side))?;
@@ -224,6 +228,34 @@ impl Operator {
             return Err(error.into());
         }
         self.purge(side, |name| name != SPARE && !name.starts_with("__"))
+    }
+
+    /// Prunes all old backups, and checks that no object remains that a base has replaced.
+    fn check_bases(&mut self, side: Side) -> Verdict {
+        self.prune(side, 0)?;
+        let catalog = self.catalog(Archive::Of(side))?;
+        let pruned = catalog.pruned()?;
+        // The last backup of a topic that has stopped also keeps the objects of the other topics.
+        if !pruned.except_ms.is_empty() {
+            return Ok(());
+        }
+        let oldest = catalog.manifest(pruned.before_ms)?;
+        let store = self.shared.stores(side).archive.lock();
+        for topic in oldest.current() {
+            for (partition, marks) in (0..).zip(&topic.partitions) {
+                if marks.base.replaces_ms == 0 {
+                    continue;
+                }
+                self.shared.count("bases", 1);
+                let replaced = marks.generation.saturating_sub(1);
+                let prefix = format!("{}/{replaced:06}-", folder((topic.id, partition)));
+                if let Some(path) = store.objects.keys().find(|it| it.starts_with(&prefix)) {
+                    let what = format!("the object {path} outlasts a base in {side}");
+                    return Err(Finding::NotYet(what));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Prunes all old backups, and checks that the archive has no object of a purged topic.
