@@ -141,7 +141,8 @@ fn a_key_whose_tombstone_came_and_went_between_two_backups_stays_deleted() {
 }
 
 #[test]
-fn a_log_that_was_cut_under_the_archive_is_refused_and_other_topics_go_on() {
+fn a_log_that_was_cut_under_the_archive_goes_on_in_a_new_generation() {
+    require!(JQ);
     let folder = tempdir().unwrap();
     run(
         &folder,
@@ -159,10 +160,12 @@ fn a_log_that_was_cut_under_the_archive_is_refused_and_other_topics_go_on() {
     for (from, to) in [("data", "lost"), ("old", "data")] {
         std::fs::rename(folder.path().join(from), folder.path().join(to)).unwrap();
     }
-    let script = r#"refused() { says 7 't-0 has diverged from the log that was archived' create; }
-        refused; put b=1; put b=2; refused; put b=3; refused
-        says 0 't is left out' ottla backup list a
-        ottla backup restore a --topics t --rename t=r; ottla consume r -e -f %k%v | is a0a1a2"#;
+    let script = r#"before=$(ottla backup list a -o ndjson | jq -r .time | sort | tail -1)
+        put b=1; between=$(date -u +%FT%T.%3NZ); put b=2; create; put b=3; create; verify
+        ottla backup restore a --topics t --rename t=r; ottla consume r -e -f %k%v | is a0b1b2b3
+        ottla backup restore a --topics t --rename t=old --at $before
+        ottla consume old -e -f %k%v | is a0a1a2
+        says 8 'may have been truncated' ottla backup restore a --rename t=x --at $between"#;
     run(&folder, script);
 }
 

@@ -834,6 +834,50 @@ fn a_resumed_run_names_the_damage_that_an_earlier_one_went_around() {
 }
 
 #[test]
+fn a_name_means_the_topic_that_had_it_at_the_restore_time() {
+    let folder = tempfile::tempdir().unwrap();
+    let site = Site::start(
+        &folder,
+        "data",
+        &["ottla.deleted.topics.retention.ms=3600000"],
+    );
+    let back_up = |value: &str| {
+        site.run(&format!("produce t {value}"));
+        site.run("backup create");
+        ottla_state::time_text(site.catalog().newest().unwrap().time_ms)
+    };
+    site.run("topic create t -p 1");
+    let first = back_up("a");
+    site.run("topic delete t --yes");
+    site.run("topic create t -p 1");
+    let second = back_up("stray");
+    site.run("topic delete t --yes --purge");
+    site.run("topic undelete t");
+    back_up("b");
+    site.run(&format!("backup restore --rename t=first --at {first}"));
+    site.run(&format!("backup restore --rename t=second --at {second}"));
+    assert_eq!(site.read("first"), ["0=a"]);
+    assert_eq!(site.read("second"), ["0=stray"]);
+    let target = Site::start(&folder, "target", &[]);
+    target.run("backup restore");
+    assert_eq!(target.read("t"), ["0=a", "1=b"]);
+    assert_eq!(site.digest("t --archive archive"), site.digest("t"));
+}
+
+#[test]
+fn a_restore_fails_without_a_topic_that_the_backups_no_longer_select() {
+    let folder = tempfile::tempdir().unwrap();
+    let site = Site::start(&folder, "data", &[]);
+    site.run("topic create kept dropped -p 1");
+    site.run("backup create");
+    let goal = Goal::now(&mut site.cluster(), &|name| name == "kept", true).unwrap();
+    site.catalog().publish(goal.manifest).unwrap();
+    let restore = "backup restore --suffix .back";
+    site.says(restore, 3, &["\"dropped\" is archived only up to"]);
+    site.run(&format!("{restore} --exclude dropped"));
+}
+
+#[test]
 fn a_topic_that_every_backup_left_out_refuses_a_restore_that_means_it() {
     let folder = tempfile::tempdir().unwrap();
     let site = Site::start(&folder, "data", &[]);

@@ -46,6 +46,9 @@ pub struct Findings {
     pub problems: Vec<Problem>,
     /// Informational findings that do not affect the result.
     pub remarks: Vec<Problem>,
+    /// The newest time that the continuous backups restore, or 0 if none. It is `None` if there are
+    /// no such backups, or if they are not part of the check.
+    pub restorable_ms: Option<i64>,
 }
 
 impl Findings {
@@ -60,14 +63,22 @@ impl Findings {
         let all = self.problems.into_iter();
         let (mut remarks, problems): (Vec<_>, _) = all.partition(Problem::is_about_copies);
         remarks.extend(self.remarks);
-        Findings { problems, remarks }
+        Findings {
+            problems,
+            remarks,
+            restorable_ms: None,
+        }
     }
 }
 
 pub fn find_problems(cluster: &mut Cluster) -> Outcome<Findings> {
-    let all = Survey::of(cluster)?.problems.into_iter();
-    let (remarks, problems) = all.partition(Problem::is_remark);
-    Ok(Findings { problems, remarks })
+    let survey = Survey::of(cluster)?;
+    let (remarks, problems) = survey.problems.into_iter().partition(Problem::is_remark);
+    Ok(Findings {
+        problems,
+        remarks,
+        restorable_ms: survey.restorable_ms,
+    })
 }
 
 /// Like [`find_problems`], but waits a while as long as unchecked copies are the only problem.
@@ -105,7 +116,11 @@ pub fn impact_of_stopping(cluster: &mut Cluster, id: i32) -> Outcome<Findings> {
         severity: Severity::Unknown,
         ..problem
     }));
-    Ok(Findings { problems, remarks })
+    Ok(Findings {
+        problems,
+        remarks,
+        restorable_ms: None,
+    })
 }
 
 fn impact_on_partitions(cluster: &mut Cluster, survey: &Survey, id: i32) -> Outcome<Vec<Problem>> {

@@ -394,7 +394,7 @@ fn a_log_that_regrows_to_the_end_of_an_unfinished_backup_is_copied_again() -> Re
 }
 
 #[test]
-fn a_log_without_a_tier_that_regrows_to_its_old_end_is_left_out() -> Result<()> {
+fn a_log_without_a_tier_that_regrows_to_its_old_end_is_copied_again() -> Result<()> {
     let source = Source::start(&[])?;
     client::create_topic(source.broker.bootstrap(), "other", 1, &[])?;
     source.produce("a", 0..20)?;
@@ -403,17 +403,12 @@ fn a_log_without_a_tier_that_regrows_to_its_old_end_is_left_out() -> Result<()> 
     source.produce("b", 10..20)?;
     let regrown = source.seen()?;
     source.archive_continuously()?;
-    eventually(|| source.run("backup list --topics other"))?;
+    source.backed_up()?;
     let restore = format!("backup restore --rename t=r --at {}", regrown.time);
-    let text = source.fails(3, &restore)?;
-    ensure!(text.contains("t-0 has diverged"), "{text}");
-    eventually(|| {
-        let text = source.fails(8, "cluster health")?;
-        ensure!(text.contains("--reset ottla.archive.id"), "{text}");
-        Ok(())
-    })?;
-    let text = source.fails(8, "backup verify")?;
-    ensure!(text.contains("the log of t was truncated"), "{text}");
+    ensure!(source.fails(8, &restore)?.contains(REFUSAL));
+    ensure!(source.restored("")? == regrown.records);
+    eventually(|| source.run("cluster health"))?;
+    source.run("backup verify")?;
     source.restores(&first)
 }
 
@@ -573,7 +568,7 @@ fn a_log_start_that_moves_back_into_a_hole_begins_a_generation() -> Result<()> {
 }
 
 #[test]
-fn the_times_of_a_divergence_are_refused_after_the_old_log_returns() -> Result<()> {
+fn each_history_has_its_backups_after_the_old_log_returns() -> Result<()> {
     for (end, is_continuous) in [(20, false), (15, true)] {
         let source = Source::start(&[])?;
         client::create_topic(source.broker.bootstrap(), "other", 1, &[])?;
@@ -585,16 +580,16 @@ fn the_times_of_a_divergence_are_refused_after_the_old_log_returns() -> Result<(
         let diverged = source.seen()?;
         if is_continuous {
             source.archive_continuously()?;
-            eventually(|| source.run("backup list --topics other"))?;
-        } else {
-            source.fails(7, "backup create")?;
+            source.backed_up()?;
         }
-        source.run("backup create --topics other")?;
-        let source = source.return_to(&replica)?;
+        let between = source.back_up()?;
+        // The second start gives the log a leader epoch that it has not had yet.
+        let source = source.return_to(&replica)?.restart()?;
         source.produce("a", 20..25)?;
         let second = source.back_up()?;
-        source.refuses(&diverged, [&first, &second])?;
-        // The finding ends with that backup.
+        let restore = format!("backup restore --rename t=r --at {}", diverged.time);
+        ensure!(source.fails(8, &restore)?.contains(REFUSAL));
+        source.restores(&between)?;
         let source = source.restart()?;
         let quiet = source.seen()?;
         source.back_up()?;

@@ -165,7 +165,7 @@ groups:
           summary: "{{ $labels.instance }} cannot write the dead letters of {{ $value }} share partitions"
           runbook: "`ottla cluster health` names the group, its dead-letter topic and the cause. Create or repair that topic, and the waiting records are written."
       - alert: OttlaArchiveFailing
-        expr: max by (job) (ottla_health_problems{problem=~"archive_failing|archive_overdue"}) > 0
+        expr: max by (job) (ottla_health_problems{problem=~"archive_failing|archive_overdue|archive_damaged"}) > 0
         for: 5m
         labels: { severity: critical }
         annotations:

@@ -189,6 +189,11 @@ kinds! {
         "A backup to the archive is overdue"
         "check that the archive's store answers and that every partition has a leader; until then \
          retention and compaction wait for the archive";
+    ARCHIVE_DAMAGED "archive_damaged" Degraded
+        "The newest backup of 1 partition cannot be restored"
+        | "The newest backups of {count} partitions cannot be restored"
+        "the brokers copy the records again if their logs have them; if this lasts, run `ottla \
+         backup verify`, and put the lost objects back";
     ARCHIVE_MISSED_RECORDS "archive_missed_records" Degraded
         "The archive has missed records of 1 partition"
         | "The archive has missed records of {count} partitions"
@@ -420,6 +425,10 @@ pub struct Report {
     /// The losses behind the problems, in full. A client merges those of all brokers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub losses: Vec<losses::MissedRecords>,
+    /// The newest time that restores every topic with a backup, as far as this broker has checked.
+    /// It is 0 if there is no such time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restorable_ms: Option<i64>,
 }
 
 /// A folder with a log that belongs to no replica of its broker.

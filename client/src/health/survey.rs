@@ -31,6 +31,8 @@ pub(super) struct Survey {
     pub(super) problems: Vec<Problem>,
     /// The losses of copies, as each broker has reported them.
     pub(super) losses: Vec<MissedRecords>,
+    /// The earliest of the brokers' newest restorable times.
+    pub(super) restorable_ms: Option<i64>,
     /// The id of the bootstrap broker, if it provided a report.
     pub(super) bootstrap_id: Option<i32>,
     /// The brokers that are fenced or unreachable.
@@ -109,6 +111,8 @@ impl Survey {
 
     fn add_report(&mut self, report: Report) {
         self.has_report = true;
+        let times = self.restorable_ms.into_iter().chain(report.restorable_ms);
+        self.restorable_ms = times.min();
         self.visibility = Visibility::hiding(report.hidden_topics);
         let behind = report.problems.iter();
         let behind = behind.filter(|problem| problem.is(health::VOTERS_BEHIND));

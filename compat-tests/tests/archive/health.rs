@@ -85,6 +85,79 @@ fn a_hole_is_a_loss_until_it_is_pruned_unless_it_is_older_than_the_archive() -> 
 }
 
 #[test]
+fn the_brokers_copy_a_lost_or_damaged_object_again() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let broker = Broker::start_ours(|settings| archiving(settings, folder.path().display()))?;
+    let b = broker.bootstrap();
+    let objects = || ottla_compat_tests::tier::files(&folder.path().join("topics"), "records");
+    ottla(&format!("topic create t -p 1 -b {b}"))?;
+    client::change(b, "t", 0, "a=1 b=2")?;
+    has_backup(b, "t")?;
+    is_archived(broker.settings())?;
+    for (name, is_lost) in [("r1", true), ("r2", false)] {
+        for object in objects() {
+            if is_lost {
+                std::fs::remove_file(object)?;
+            } else {
+                let mut bytes = std::fs::read(&object)?;
+                *bytes.last_mut().context("an object has bytes")? ^= 1;
+                std::fs::write(object, bytes)?;
+            }
+        }
+        // This command marks no object, so only the brokers can have found the damage.
+        let archive = folder.path().display();
+        soon(b, &format!("state digest t --archive {archive}"), 0, &[])?;
+        ottla(&format!(
+            "backup restore --rename t={name} --no-groups -b {b}"
+        ))?;
+        ensure!(client::read_all(b, name, 0)?.len() == 2);
+        ottla(&format!("topic delete {name} --purge --yes -b {b}"))?;
+    }
+    let words = ["the newest time that can be restored is"];
+    soon(b, "cluster health", 0, &words).map(drop)
+}
+
+#[test]
+fn a_lost_object_that_no_log_has_limits_the_restorable_time_until_it_is_back() -> Result<()> {
+    use ottla_compat_tests::tier::{files, releases, with_tier};
+    let folder = tempfile::tempdir()?;
+    let data = tempfile::tempdir()?;
+    let settings = with_tier(Settings::new(data.path())?, folder.path().display());
+    let broker = Broker::start(archiving(settings, folder.path().display()))?;
+    let b = broker.bootstrap();
+    let tiered = [
+        ("remote.storage.enable", "true"),
+        ("local.retention.ms", "100"),
+    ];
+    client::create_topic(b, "t", 1, &tiered)?;
+    has_backup(b, "t")?;
+    client::change(b, "t", 0, "a=1 b=2")?;
+    releases(broker.settings(), "t-0", 2)?;
+    is_archived(broker.settings())?;
+    // The restart empties the tier's cache.
+    let settings = broker.stop()?;
+    let mut lost = Vec::new();
+    for object in files(&folder.path().join("topics"), "records") {
+        lost.push((std::fs::read(&object)?, object.clone()));
+        std::fs::remove_file(object)?;
+    }
+    let broker = Broker::start(settings)?;
+    let b = broker.bootstrap();
+    let words = ["archive_damaged", "restore only up to"];
+    soon(b, "cluster health -o json", 8, &words)?;
+    let restorable = || metric(broker.settings(), "ottla_archive_restorable_timestamp");
+    let now = std::time::UNIX_EPOCH.elapsed()?.as_secs_f64();
+    let manifests = || files(&folder.path().join("manifests"), "json").len();
+    let before = manifests();
+    until_true("more backups", || Ok(manifests() >= before + 3))?;
+    ensure!((1.0..now).contains(&restorable()?));
+    for (bytes, object) in lost {
+        std::fs::write(object, bytes)?;
+    }
+    until_true("the newest backup restores", || Ok(restorable()? > now))
+}
+
+#[test]
 fn a_topic_that_returns_after_a_prune_of_its_last_backup_is_copied_again() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let broker = Broker::start_ours(|settings| archiving(settings, folder.path().display()))?;

@@ -241,6 +241,8 @@ pub struct ArchiveSample {
     pub age_ms: i64,
     /// The time of the newest backup that this broker knows of.
     pub newest_backup_ms: Option<i64>,
+    /// The newest time that restores every topic with a backup, or 0 if there is no such time.
+    pub restorable_ms: Option<i64>,
     pub interval: std::time::Duration,
 }
 

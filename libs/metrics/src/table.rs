@@ -991,6 +991,13 @@ pub const METRICS: &[Metric] = &[
         Number(|gathered| gathered.observation.archive.age_ms as f64 / 1e3),
     ),
     gauge(
+        "ottla_archive_restorable_timestamp_seconds",
+        "seconds",
+        "Unix time of the newest backup that restores every topic with a backup; 0 if none is \
+         known. Each broker checks a part of the archive, so take the minimum of all brokers.",
+        Number(|gathered| gathered.observation.archive.restorable_ms.unwrap_or(0) as f64 / 1e3),
+    ),
+    gauge(
         "ottla_archive_interval_seconds",
         "seconds",
         "Configured interval between backups; 0 without an archive.",

@@ -1,11 +1,13 @@
-//! Continuous archiving. Every broker runs three jobs for it, and nothing else ever waits for them.
+//! Continuous archiving. Every broker runs four jobs for it, and nothing else ever waits for them.
 //!
 //! The watcher reads the archive (`watcher.rs`), and on one broker also chooses the backup times
 //! and writes the manifests (`manifest_writer.rs`). The second job copies this broker's share of
-//! the partitions (`share.rs`), and the third prunes. Brokers communicate through the store, so a
-//! log releases only records that its own broker has seen in a manifest. If two brokers briefly
-//! take the same role, some work is done twice, which is harmless.
+//! the partitions (`share.rs`), the third checks their objects (`checker.rs`), and the fourth
+//! prunes. Brokers communicate through the store, so a log releases only records that its own
+//! broker has seen in a manifest. If two brokers briefly take the same role, some work is done
+//! twice, which is harmless.
 
+mod checker;
 mod coverage;
 mod location;
 mod manifest_writer;
@@ -27,6 +29,7 @@ use ottla_store::owner::Standing;
 use parking_lot::Mutex;
 
 use crate::format::Topic;
+use checker::{Checker, Checks};
 pub(crate) use coverage::facts_for_command;
 use pruner::Pruner;
 use share::{CopyJob, CopyRequest};
@@ -47,6 +50,9 @@ pub trait Host: Send + Sync + 'static {
     /// and no others.
     fn release(&self, archived: &[Topic]);
     fn count_copied(&self, size_bytes: u64);
+    /// Reports the newest time that restores every topic with a backup. It is 0 if there is no such
+    /// time, and `None` if no topic has a backup.
+    fn report_restorable(&self, time_ms: Option<i64>);
 }
 
 /// A snapshot of the configuration and metadata.
@@ -129,6 +135,7 @@ struct Shared {
     board: Board,
     /// The work of the last poll, until the copier takes it.
     request: Mutex<Option<CopyRequest>>,
+    checks: Checks,
 }
 
 impl Archiver {
@@ -138,6 +145,7 @@ impl Archiver {
             store: store.clone(),
             board: board.clone(),
             request: Mutex::default(),
+            checks: Checks::default(),
         });
         let lane = |name| Lane::new(name, 1);
         let duty = |duty| board.reporter(CopyKind::Backup, duty, "");
@@ -146,7 +154,9 @@ impl Archiver {
         let watcher = Watcher::new(&shared, Arc::downgrade(&copier));
         let watcher = lane("archive").start(duty("reaching the archive"), watcher);
         let pruner = lane("archive-prune").start(duty("pruning the archive"), Pruner::new(&shared));
-        let jobs = vec![copier, Arc::new(watcher), Arc::new(pruner)];
+        let checker = Checker::new(&shared);
+        let checker = Arc::new(lane("archive-check").start(duty("checking the archive"), checker));
+        let jobs = vec![copier, Arc::new(watcher), Arc::new(pruner), checker];
         Archiver { store, jobs }
     }
 }

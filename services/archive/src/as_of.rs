@@ -28,6 +28,7 @@ use ottla_state::{At, StateError};
 
 use crate::catalog::{Catalog, Pruned};
 use crate::format::{Manifest, Topic};
+use crate::names::holders;
 use cache::ObjectCache;
 use cut::CutFinder;
 pub use reading::ArchiveReader;
@@ -113,19 +114,24 @@ impl Archived {
         all.rfind(|topic| topic.name == name && topic.created_ms() <= time_ms)
     }
 
+    pub(crate) fn is_last_of_its_name(&self, topic: &Topic) -> bool {
+        let mut all = self.topics.iter();
+        !all.any(|other| other.name == topic.name && other.until_ms > topic.until_ms)
+    }
+
     /// Resolves a cut. `latest` means the topic's last backup, and an age is measured on this
     /// machine's clock. Queries about the result must be sent to [`Archived::brokers`].
     pub fn resolve_cut(&self, name: &str, at: &At) -> Result<ResolvedCut, StateError> {
-        let topic = self.named(name, at).ok_or_else(|| self.no_topic(name))?;
+        let topic = self.named(name, at)?.ok_or_else(|| self.no_topic(name))?;
         let cut = CutFinder::new(self, topic, &|_| true).exact(at)?;
         Ok(ResolvedCut::archived(reading::layout(topic), cut))
     }
 
     /// Returns the earliest and the latest point (cut) at which the archive can rebuild the topic's
-    /// state with no records missing. If several topics had this name, it uses the newest.
+    /// state with no records missing. If several topics had this name, it uses the last one.
     pub fn window(&self, name: &str) -> Result<Window, StateError> {
         let topic = self
-            .named(name, &At::Latest)
+            .named(name, &At::Latest)?
             .ok_or_else(|| self.no_topic(name))?;
         let finder = CutFinder::new(self, topic, &|_| true);
         finder
@@ -165,9 +171,11 @@ impl Archived {
 
     /// Returns the topic that had this name at the cut. For a time before all topics of that name,
     /// returns the first of them, which then provides the reason for the refusal.
-    fn named(&self, name: &str, at: &At) -> Option<&Topic> {
-        let then = self.topic_at(name, time_of(at).unwrap_or(i64::MAX));
-        then.or_else(|| self.topics.iter().find(|topic| topic.name == name))
+    fn named(&self, name: &str, at: &At) -> Result<Option<&Topic>, StateError> {
+        let namesakes = || self.topics.iter().filter(|topic| topic.name == name);
+        let time_ms = time_of(at).unwrap_or(i64::MAX);
+        let mut then = holders(&self.cache.catalog, namesakes(), time_ms).map_err(failed)?;
+        Ok(then.pop().or_else(|| namesakes().next()))
     }
 
     fn no_topic(&self, name: &str) -> StateError {

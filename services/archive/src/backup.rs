@@ -121,9 +121,10 @@ pub fn create(
 ) -> Outcome<Created> {
     let mut copier = Copier::new(catalog.clone(), rate_bytes_per_s);
     let mut created = Created::default();
+    let mut checks_all = false;
     for _ in 0..PASSES_MAX {
         let mut goal = Goal::now(cluster, wanted, whole)?;
-        goal.check_continuity(cluster, catalog, false, &BTreeMap::new())?;
+        goal.check_continuity(cluster, catalog, checks_all, &BTreeMap::new())?;
         goal.choose_bases(cluster, catalog, None)?;
         for (of, generation) in &goal.renewed {
             copier.continue_in(*of, *generation);
@@ -148,6 +149,13 @@ pub fn create(
                 );
             }
             if let Some(error) = copied.error {
+                // Only a comparison before the copy begins a generation, so another pass follows.
+                if error.reason == Reason::LogTruncatedBelowArchive
+                    && !goal.compared.contains(&task.of())
+                {
+                    checks_all = true;
+                    is_overtaken = true;
+                }
                 goal.fail(task.topic_id, error);
             } else if lacks_records {
                 is_overtaken = true;

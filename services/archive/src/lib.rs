@@ -10,6 +10,7 @@ pub mod as_of;
 pub mod backup;
 pub mod catalog;
 pub mod format;
+mod names;
 mod parallel;
 pub mod prune;
 pub mod restore;

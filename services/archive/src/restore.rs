@@ -1,8 +1,8 @@
 //! Restores an archive into a running cluster, as of one point in time.
 //!
-//! [`source`] and [`target`] inspect the archive and the cluster, [`choice`] and [`plan`] decide
-//! without I/O, and [`execute`] writes. A restore keeps no progress file: the progress of an
-//! interrupted restore is read from the cluster.
+//! [`source`] and [`target`] inspect the archive and the cluster, [`choice`] and [`plan`] decide,
+//! and [`execute`] writes. A restore keeps no progress file: the progress of an interrupted restore
+//! is read from the cluster.
 
 pub mod choice;
 mod copy;
@@ -71,13 +71,14 @@ pub fn prepare(
 ) -> Outcome<Plan> {
     let newest = catalog.newest()?;
     let target = Target::of(cluster, request.is_whole())?;
-    let choice = choice::choose(&newest.topics, &target, request).map_err(|mut error| {
-        let lacks = newest.lacks.iter();
-        let lacks = lacks.filter(|it| choice::is_wanted(left_out(it), request));
-        let lines = Vec::from_iter(error.why.iter().chain(lacks).map(String::as_str));
-        error.why = (!lines.is_empty()).then(|| lines.join("\n"));
-        error
-    })?;
+    let choice =
+        choice::choose(catalog, &newest.topics, &target, request).map_err(|mut error| {
+            let lacks = newest.lacks.iter();
+            let lacks = lacks.filter(|it| choice::is_wanted(left_out(it), request));
+            let lines = Vec::from_iter(error.why.iter().chain(lacks).map(String::as_str));
+            error.why = (!lines.is_empty()).then(|| lines.join("\n"));
+            error
+        })?;
     let source = Source::read(catalog, choice, request)?;
     let mut plan = Plan::new(source, &target, request, now_ms);
     if cluster.metadata(Some(&[]), false)?.cluster_id.as_deref() != Some(catalog.cluster_id()) {

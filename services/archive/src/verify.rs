@@ -121,10 +121,35 @@ impl OffsetRanges {
 }
 
 /// Verifies the archive. `watcher` receives the number of bytes read so far and the total.
+///
+/// A prune removes manifests and objects after they have been listed. A failure therefore counts
+/// only if two passes in a row find it, and no prune has begun during the second.
 pub fn verify(
     catalog: &Catalog,
     wanted: &dyn Fn(&str) -> bool,
     watcher: &(dyn Fn(u64, u64) + Sync),
+) -> Outcome<Report> {
+    let mut sound = BTreeSet::new();
+    let mut earlier = Vec::new();
+    for _ in 1..LISTINGS_MAX {
+        let pruned = catalog.pruned()?;
+        let report = verify_once(catalog, wanted, watcher, &mut sound)?;
+        let failures = report.findings.iter().filter(|it| it.is_failure);
+        let failures = Vec::from_iter(failures.map(|it| (it.place.clone(), it.detail.clone())));
+        if failures.is_empty() || failures == earlier && catalog.pruned()? == pruned {
+            return Ok(report);
+        }
+        earlier = failures;
+    }
+    verify_once(catalog, wanted, watcher, &mut sound)
+}
+
+/// `sound` has the paths of the objects that have been read and found sound.
+fn verify_once(
+    catalog: &Catalog,
+    wanted: &dyn Fn(&str) -> bool,
+    watcher: &(dyn Fn(u64, u64) + Sync),
+    sound: &mut BTreeSet<String>,
 ) -> Outcome<Report> {
     let mut report = Report::default();
     let pruned = catalog.pruned()?;
@@ -152,7 +177,7 @@ pub fn verify(
     };
     for (((topic, id, partition), needs), mut names) in required.into_iter().zip(listings) {
         let of = (id, partition);
-        let flaws = read_objects(catalog, of, &mut names, &count, &mut report)?;
+        let flaws = read_objects(catalog, of, &mut names, &count, sound, &mut report)?;
         let mut lacks = Vec::new();
         if tiered.contains(&of) {
             lacks = tiers::lacks(catalog, of, &names, &flaws)?;
@@ -252,7 +277,7 @@ fn note_ended_topics(newest: &Manifest, wanted: &dyn Fn(&str) -> bool, report: &
             place: None,
             cause: Cause::Removed,
             is_failure: true,
-            detail: format!("the log of {name} was truncated, so its new records are not archived"),
+            detail: format!("the log of {name} was truncated; the next backup copies it again"),
         });
     }
     names.retain(|name| wanted(name) && !deletes_own_records(name));
@@ -329,9 +354,10 @@ fn read_objects(
     of: (TopicId, i32),
     names: &mut Vec<Name>,
     count: &(dyn Fn(u64) + Sync),
+    sound: &mut BTreeSet<String>,
     report: &mut Report,
 ) -> Outcome<Vec<(Name, String)>> {
-    let mut verdicts = judge_all(&catalog.reusing_memory(), of, names, count)?;
+    let mut verdicts = judge_all(&catalog.reusing_memory(), of, names, count, sound)?;
     let objects = Vec::from_iter(names.iter().filter_map(|name| Object::named(of, name)));
     report.objects += objects.len();
     report.size_bytes += objects.iter().map(|it| it.size_bytes).sum::<u64>();
@@ -341,7 +367,10 @@ fn read_objects(
         let flaw = match verdicts.remove(&object.path()) {
             Some(Verdict::Damaged(flaw)) => Some(flaw),
             Some(Verdict::Gone) => Some(missing(&object.path()).what),
-            Some(Verdict::Sound) | None => None,
+            Some(Verdict::Sound) | None => {
+                sound.insert(object.path());
+                None
+            }
         };
         let noted = match (&flaw, notes.contains(&object.note())) {
             (Some(_), false) => catalog.store.put(&object.note_path(), Vec::new()),
@@ -366,13 +395,18 @@ fn judge_all(
     of: (TopicId, i32),
     names: &mut Vec<Name>,
     count: &(dyn Fn(u64) + Sync),
+    sound: &BTreeSet<String>,
 ) -> Outcome<BTreeMap<String, Verdict>> {
     let mut verdicts = BTreeMap::new();
     for listing in 0..=LISTINGS_MAX {
         let mut new = Vec::from_iter(names.iter().filter_map(|name| Object::named(of, name)));
         new.retain(|object| !verdicts.contains_key(&object.path()));
         let found = in_parallel(&new, |object| {
-            judge(catalog, object).inspect(|_| count(object.size_bytes))
+            let verdict = match sound.contains(&object.path()) {
+                true => Ok(Verdict::Sound),
+                false => judge(catalog, object),
+            };
+            verdict.inspect(|_| count(object.size_bytes))
         })?;
         let gone = new.iter().zip(&found);
         let gone = gone.filter(|(_, verdict)| matches!(verdict, Verdict::Gone));
@@ -387,6 +421,11 @@ fn judge_all(
         }
     }
     Ok(verdicts)
+}
+
+/// Reads one object, and returns whether it is there and damaged.
+pub(crate) fn is_damaged(catalog: &Catalog, object: &Object) -> Outcome<bool> {
+    Ok(matches!(judge(catalog, object)?, Verdict::Damaged(_)))
 }
 
 fn judge(catalog: &Catalog, object: &Object) -> Outcome<Verdict> {
@@ -411,7 +450,43 @@ fn judge(catalog: &Catalog, object: &Object) -> Outcome<Verdict> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::AtomicBool;
+
+    use ottla_store::fake::Fake;
+
     use super::*;
+    use crate::format::Topic;
+    use crate::prune::prune;
+
+    #[test]
+    fn a_prune_during_the_verification_is_no_damage() {
+        let fake = Fake::immediate("/archive");
+        let pruner = Catalog::open_for(fake.store("pruner"), "cluster").unwrap();
+        for time_ms in [1000, 2000] {
+            let topic = Topic {
+                name: "t".to_owned(),
+                since_ms: 1000,
+                until_ms: time_ms,
+                ..Topic::default()
+            };
+            let manifest = Manifest {
+                time_ms,
+                topics: vec![topic],
+                ..Manifest::default()
+            };
+            pruner.publish(manifest).unwrap();
+        }
+        let has_pruned = AtomicBool::new(false);
+        let store = fake.scripted_store("verifier", move |request| {
+            let is_first_backup = request.to_string().contains("/1000.json");
+            if is_first_backup && !has_pruned.swap(true, Ordering::Relaxed) {
+                prune(&pruner, 2000, false).unwrap();
+            }
+            None
+        });
+        let report = verify(&Catalog::open(store).unwrap(), &|_| true, &|_, _| {}).unwrap();
+        assert_eq!((report.backups, report.findings.len()), (1, 0));
+    }
 
     #[test]
     fn a_log_that_was_truncated_before_its_first_backup_fails_the_archive() {

@@ -111,6 +111,13 @@ impl Host for BrokerHost {
         }
     }
 
+    fn report_restorable(&self, time_ms: Option<i64>) {
+        if let Some(broker) = self.0.get() {
+            let hold = &broker.replicas.hold;
+            hold.count(|counted| counted.restorable_ms = time_ms);
+        }
+    }
+
     fn count_copied(&self, size_bytes: u64) {
         if let Some(broker) = self.0.get() {
             let hold = &broker.replicas.hold;

@@ -148,6 +148,7 @@ fn report(ctx: &RequestContext<'_>) -> Report {
         problems: problems(broker),
         hidden_topics: hidden_topics(broker, &ctx.client.identity()),
         losses: copies::missed_records(broker),
+        restorable_ms: broker.replicas.hold.sample().restorable_ms,
     }
 }
 

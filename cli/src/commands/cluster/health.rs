@@ -118,6 +118,14 @@ fn print(findings: &Findings, client: &ClientArgs) {
             notice!("next ({}): {}", problem.id, problem.next);
         }
     }
+    match findings.restorable_ms {
+        None => {}
+        Some(0) => log_notice("backups: no time is known to restore all topics"),
+        Some(time_ms) => {
+            let time = ottla_state::time_text(time_ms);
+            notice!("backups: the newest time that can be restored is {time}");
+        }
+    }
     for remark in &findings.remarks {
         let summary = remark.summary(NAMED_MAX);
         notice!("remark: {summary}\n  next ({}): {}", remark.id, remark.next);

@@ -103,6 +103,7 @@ impl Share {
         self.backup_ms = request.backup_ms;
         let mut tasks = Vec::new();
         let mut is_due = false;
+        let repairs = std::mem::take(&mut *shared.checks.repairs.lock());
         let is_mine = |one: &&Placement| one.copier == Some(view.node_id);
         for one in view.partitions.iter().filter(is_mine) {
             // Without an in-sync replica, this broker copies from the leader when a backup asks.
@@ -114,6 +115,11 @@ impl Share {
             if is_new_backup && request.left_out.contains(&*one.topic) {
                 self.copier.forget(one.id());
                 stored = 0;
+            }
+            // A new listing shows the copier what the checker has found missing.
+            let repair_end = repairs.get(&one.id()).copied();
+            if repair_end.is_some() {
+                self.copier.forget(one.id());
             }
             // A log that was truncated may end below the archive. An end of 0 copies nothing.
             let within_log = |end: i64| match &log {
@@ -145,12 +151,14 @@ impl Share {
                 self.copier.continue_in(one.id(), *generation);
             }
             let end = end.filter(|end| *end > stored || renewed.is_some());
+            let end = end.max(repair_end);
             is_due |= end.is_some();
             // A replica that was short of disk space may have compacted records that the leader
             // still has.
             let is_whole = |log: &LocalLog| archived_end.is_none() || log.compacted_to <= stored;
-            // A base must have lost all that the leader has compacted.
-            let log = log.filter(|_| renewed.is_none());
+            // A base must have lost all that the leader has compacted, and a repair needs the log
+            // from the leader's start on.
+            let log = log.filter(|_| renewed.is_none() && repair_end.is_none());
             tasks.push(Task {
                 topic: one.topic.to_string(),
                 topic_id: one.topic_id,
@@ -257,6 +265,8 @@ mod tests {
         fn release(&self, _: &[Topic]) {}
 
         fn count_copied(&self, _: u64) {}
+
+        fn report_restorable(&self, _: Option<i64>) {}
     }
 
     #[test]
@@ -271,6 +281,7 @@ mod tests {
             store,
             board: Board::default(),
             request: Default::default(),
+            checks: Default::default(),
         };
         let placement = Placement {
             topic: "t".into(),

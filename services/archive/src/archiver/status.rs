@@ -1,13 +1,12 @@
-//! Reports what the newest manifest shows: overdue backups, logs that can no longer be backed up,
-//! and losses. Every broker does so, so the reports do not depend on the manifest writer.
+//! Reports what the newest manifest shows: overdue backups and losses. Every broker does so, so
+//! the reports do not depend on the manifest writer.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use ottla_client::error::Reason;
 use ottla_platform::now;
 use ottla_protocol::types::TopicId;
-use ottla_service::{Board, CopyKind, Failure, FailureKind, Loss, Reporter};
+use ottla_service::{Board, CopyKind, Loss, Reporter};
 
 use super::View;
 use crate::format::Manifest;
@@ -23,10 +22,8 @@ pub(super) struct Status {
     backups: BTreeMap<TopicId, (i64, Instant)>,
     interval: Duration,
     first_copy_ms: i64,
-    has_tier: bool,
     /// It is named for the topic that is due first.
     _overdue: Option<Reporter>,
-    truncated: BTreeMap<TopicId, Reporter>,
     losses: Reporter,
 }
 
@@ -37,9 +34,7 @@ impl Status {
             backups: BTreeMap::new(),
             interval: Duration::ZERO,
             first_copy_ms: 0,
-            has_tier: false,
             _overdue: None,
-            truncated: BTreeMap::new(),
             losses: board.reporter(CopyKind::Backup, DUTY, ""),
         }
     }
@@ -55,10 +50,6 @@ impl Status {
         if std::mem::replace(&mut self.interval, view.interval) != view.interval {
             self.backups.clear();
         }
-        // The next step for a truncated log depends on this.
-        if std::mem::replace(&mut self.has_tier, view.has_tier) != view.has_tier {
-            self.truncated.clear();
-        }
         // A first copy excuses only the topics that have no backup. The others are getting old.
         if first_copy_ms > self.first_copy_ms {
             self.first_copy_ms = first_copy_ms;
@@ -66,16 +57,9 @@ impl Status {
         }
         let times = BTreeMap::from_iter(backup.topics.iter().map(|it| (it.id, it.until_ms)));
         let before = std::mem::take(&mut self.backups);
-        let mut truncated = std::mem::take(&mut self.truncated);
         let mut oldest = (now, "");
         for topic in view.partitions.iter().filter(|one| one.partition == 0) {
             let id = topic.topic_id;
-            if backup.diverged.contains(&id) {
-                let new = || report_truncated(&self.board, &topic.topic, backup, view);
-                let reporter = truncated.remove(&id).unwrap_or_else(new);
-                self.truncated.insert(id, reporter);
-                continue;
-            }
             let time_ms = times.get(&id).copied().unwrap_or(0);
             let known = before.get(&id).filter(|(known_ms, _)| *known_ms == time_ms);
             let since = known.map_or(now, |(_, since)| *since);
@@ -97,30 +81,6 @@ impl Status {
         });
         self.losses.set_losses(losses.collect());
     }
-}
-
-fn report_truncated(board: &Board, topic: &str, backup: &Manifest, view: &View) -> Reporter {
-    let reporter = board.reporter(CopyKind::Backup, DUTY, topic);
-    let cause = backup.lack_of(topic).map(String::as_str);
-    let hint = if view.has_tier {
-        "add the topic to ottla.archive.topics.exclude, and back it up to another archive with \
-         `ottla backup create`; this archive has the lost records, and cannot be replaced while \
-         it has tiered records"
-    } else {
-        "keep this archive, which has the lost records, and start a new one: change \
-         ottla.archive.url, and run `ottla cluster config --reset ottla.archive.id`; or add the \
-         topic to ottla.archive.topics.exclude"
-    };
-    let failure = Failure {
-        kind: FailureKind::Permanent,
-        id: Reason::LogTruncatedBelowArchive.id(),
-        cause: cause
-            .unwrap_or("the log has lost archived records")
-            .to_owned(),
-        hint: Some(hint.to_owned()),
-    };
-    reporter.failed(failure, now());
-    reporter
 }
 
 #[cfg(test)]
@@ -219,43 +179,5 @@ mod tests {
         let due = between() + ALLOWED;
         status.update(&view(&["a", "b"]), &backup(&[("b", 1)]), 5);
         assert_eq!(overdue(&board, due), ["b"]);
-    }
-
-    #[test]
-    fn a_new_archive_is_proposed_for_a_truncated_log_only_while_no_topic_has_a_tier() {
-        let board = Board::default();
-        let mut status = Status::new(&board);
-        let mut manifest = backup(&[("a", 1)]);
-        manifest.diverged.insert(id("a"));
-        let proposes_reset = |has_tier| {
-            let view = View {
-                has_tier,
-                ..view(&["a"])
-            };
-            status.update(&view, &manifest, 0);
-            let findings = board.findings(now());
-            let Condition::Failing(failure) = &findings[0].condition else {
-                panic!("{findings:?}");
-            };
-            failure.hint.as_ref().unwrap().contains("--reset")
-        };
-        let found = [false, true, false].map(proposes_reset);
-        assert_eq!(found, [true, false, true]);
-    }
-
-    #[test]
-    fn a_truncated_log_is_a_permanent_failure_while_its_topic_is_archived() {
-        let board = Board::default();
-        let mut status = Status::new(&board);
-        let mut manifest = backup(&[("a", 1)]);
-        manifest.diverged.insert(id("a"));
-        status.update(&view(&["a"]), &manifest, 0);
-        status.update(&view(&["a"]), &manifest, 0);
-        let findings = board.findings(now());
-        let is_permanent = |it: &Failure| it.kind == FailureKind::Permanent;
-        assert!(matches!(&findings[0].condition, Condition::Failing(it) if is_permanent(it)));
-        assert_eq!((findings.len(), board.failures(CopyKind::Backup)), (1, 1));
-        status.update(&view(&[]), &manifest, 0);
-        assert_eq!(board.findings(now()), []);
     }
 }

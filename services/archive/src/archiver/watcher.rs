@@ -71,6 +71,8 @@ impl Watcher {
             backup_ms: known.backup.time_ms,
             left_out: lacks.map(|lack| left_out(lack).to_owned()).collect(),
         });
+        let newest = (Arc::clone(&location), known.backup.topics.clone());
+        *self.shared.checks.newest.lock() = Some(newest);
         if let Some(copier) = self.copier.upgrade() {
             copier.wake();
         }

@@ -171,7 +171,7 @@ impl<'a> CutFinder<'a> {
             let old = last.offsets(*partition);
             let new = next.offsets(*partition);
             (has_diverged || old.generation != new.generation)
-                && old.leader_epoch != new.leader_epoch
+                && (old.leader_epoch != new.leader_epoch || new.reuses_epoch)
         };
         let flaw = |partition| Flaw {
             partition,

@@ -20,7 +20,6 @@ use super::goal::leader_epochs;
 use super::{Copied, Copier, Goal, Task, deletes_own_records, diverged, unfinished};
 use crate::catalog::{Catalog, Cause, Part, arrange};
 use crate::format::{Kind, MissedCause, PartitionOffsets};
-use crate::settings::is_tiered;
 
 /// How long a complete copy waits for the leaders that were elected during it.
 const NEW_LEADER_WAIT: Duration = Duration::from_secs(5);
@@ -46,26 +45,19 @@ impl Goal {
         let has_new_epoch = |task: &Task| elected.contains(&task.of());
         let starts_earlier = |task: &Task| now[&task.of()].start < before(task).start;
         let mut tasks = self.tasks.clone();
-        tasks.retain(|task| checks_all || has_new_epoch(task) || starts_earlier(task));
-        // A shorter log is left out later, unless it can begin a generation.
-        let is_shorter = |task: &mut Task| {
-            let may_renew = self.is_tiered(task) || has_new_epoch(task) && starts_earlier(task);
-            task.end < before(task).end && !may_renew
-        };
-        for task in Vec::from_iter(tasks.extract_if(.., is_shorter)) {
-            let copy = position(before(&task));
-            match check(&copy, &self.evidence(&task, &copy, now[&task.of()])) {
-                Continuity::Diverged { .. } if has_new_epoch(&task) => {
-                    self.manifest.diverged.insert(task.topic_id);
-                }
-                // Without an election, another backup may only have read a later end offset.
-                Continuity::Diverged { .. }
-                | Continuity::LeaderBehind
-                | Continuity::Continues
-                | Continuity::Gap(_)
-                | Continuity::Unknown => {}
-            }
-        }
+        // A data directory that was put back to an older copy uses its leader epochs again.
+        let is_shorter = |task: &Task| task.end < before(task).end;
+        let may_differ = |task: &Task| is_shorter(task) || had_diverged.contains(&task.topic_id);
+        tasks.retain(|task| {
+            checks_all || has_new_epoch(task) || starts_earlier(task) || may_differ(task)
+        });
+        // A log whose high watermark has yet to catch up is left out later.
+        tasks.retain(|task| {
+            let copy = position(before(task));
+            let found = check(&copy, &self.evidence(task, &copy, now[&task.of()]));
+            !is_shorter(task) || found != Continuity::LeaderBehind
+        });
+        self.compared = tasks.iter().map(Task::of).collect();
         let results = Copier::compare(catalog, cluster, &tasks, before)?;
         for (task, compared) in tasks.iter().zip(results) {
             if !self.tasks.iter().any(|one| one.topic_id == task.topic_id) {
@@ -74,6 +66,10 @@ impl Goal {
             let before = before(task);
             let now = now[&task.of()];
             let newest = compared.generation;
+            let reason = compared.error.as_ref().map(|error| error.reason);
+            if reason == Some(Reason::LogTruncatedBelowArchive) {
+                self.truncated.insert(task.topic_id);
+            }
             let mut generation =
                 match self.generation(cluster, catalog, task, compared, before, now) {
                     Ok(generation) => generation,
@@ -93,6 +89,11 @@ impl Goal {
             }
             if generation != before.generation {
                 self.renewed.insert(task.of(), generation);
+                let id = task.topic_id;
+                let is_truncated = self.truncated.contains(&id) || had_diverged.contains(&id);
+                if is_truncated && !has_new_epoch(task) {
+                    self.note_reused_epoch(task);
+                }
             }
             let known = unsafe_epochs.get(&task.of()).copied();
             let was_unsafe = self.note_unsafe_election(task.of(), before, known);
@@ -113,6 +114,14 @@ impl Goal {
             }
         }
         Ok(())
+    }
+
+    fn note_reused_epoch(&mut self, task: &Task) {
+        let mut topics = self.manifest.topics.iter_mut();
+        let topic = topics.find(|topic| topic.id == task.topic_id);
+        if let Some(marks) = topic.and_then(|it| it.partitions.get_mut(task.partition as usize)) {
+            marks.reuses_epoch = true;
+        }
     }
 
     /// Puts a partition in doubt if its leader or the caller knows of an unsafe election since its
@@ -232,10 +241,7 @@ impl Goal {
         }
         match compared.error {
             None => Ok(compared.generation),
-            // The archive has a part of a tiered log, so its owner cannot start another archive.
-            Some(it) if it.reason == Reason::LogTruncatedBelowArchive && self.is_tiered(task) => {
-                Ok(next)
-            }
+            Some(it) if it.reason == Reason::LogTruncatedBelowArchive => Ok(next),
             // A lost object of a tier must not keep the newer records from being backed up.
             Some(it) if it.reason == Reason::SourceBatchCorrupt => Ok(compared.generation),
             Some(error) => Err(error),
@@ -282,11 +288,6 @@ impl Goal {
             compacted_to: Offset::ZERO,
             ..self.bounds[&task.of()].evidence(copy.end)
         }
-    }
-
-    fn is_tiered(&self, task: &Task) -> bool {
-        let settings = self.manifest.settings.topics.get(&task.topic);
-        settings.is_some_and(|it| is_tiered(&it.configs))
     }
 
     /// Leaves out the topics whose objects may be of a log that was truncated after the backup

@@ -57,6 +57,10 @@ pub struct Goal {
     /// The partitions whose end offsets may be those of a leader from after the backup time. Its
     /// log need not have the records of that time.
     pub(super) reelected: Vec<Task>,
+    /// The partitions whose logs were compared with the archive before the copy.
+    pub(super) compared: BTreeSet<(TopicId, i32)>,
+    /// The topics in which that comparison has found a truncation.
+    pub(super) truncated: BTreeSet<TopicId>,
 }
 
 impl Goal {
@@ -247,6 +251,10 @@ impl Goal {
                 .push(format!("{} is left out: {why}", topic.name));
         }
         self.tasks.retain(|task| task.topic_id != topic_id);
+        // No generation may show the truncation, and another election may bring the old log back.
+        if self.truncated.contains(&topic_id) {
+            self.manifest.diverged.insert(topic_id);
+        }
     }
 
     /// Removes the task's topic without a report if the backup is complete without it. Returns
@@ -372,6 +380,7 @@ pub(super) fn marks(bounds: &Bounds, earlier_epoch: Option<i32>) -> PartitionOff
         last_stable: bounds.last_stable,
         generation: 0,
         leader_epoch: earlier_epoch.max(bounds.last_epoch.map(|epoch| epoch.0)),
+        reuses_epoch: false,
         marker_skew_ms: bounds.marker_skew_ms,
         deletion: if bounds.log_start > 0 {
             at_the_latest
@@ -432,6 +441,17 @@ mod tests {
         let stored = Manifest::decode(&bytes, "cluster", 0).unwrap();
         let released = [0, 1, 2].map(|at| stored.topics[0].offsets(at).released_end());
         assert_eq!(released, [25, 28, 28]);
+    }
+
+    #[test]
+    fn a_truncation_is_recorded_if_its_new_generation_is_left_out() {
+        for is_truncated in [false, true] {
+            let id = TopicId::default();
+            let mut goal = Goal::default();
+            goal.truncated.extend(is_truncated.then_some(id));
+            goal.leave_out(id, "it has no leader");
+            assert_eq!(goal.manifest.diverged.len(), usize::from(is_truncated));
+        }
     }
 
     #[test]

@@ -67,6 +67,9 @@ pub struct PartitionOffsets {
     /// The leader epoch in which the log agreed with the objects. Earlier versions recorded none.
     #[serde(skip_serializing_if = "is_default")]
     pub leader_epoch: Option<i32>,
+    /// Whether the log was truncated since the backup before, and yet has the same leader epoch.
+    #[serde(skip_serializing_if = "is_default")]
+    pub reuses_epoch: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub marker_skew_ms: Option<i64>,
     #[serde(with = "StoredWindowBound", skip_serializing_if = "is_default")]

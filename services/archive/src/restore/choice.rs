@@ -1,8 +1,6 @@
 //! Chooses the time to restore and the archived topics. One name may have belonged to several
 //! topics over time.
 
-use std::collections::BTreeMap;
-
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_coordinator::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use ottla_protocol::schema_id::SCHEMAS_TOPIC;
@@ -10,7 +8,9 @@ use ottla_state::time_text;
 
 use super::RestoreRequest;
 use super::target::Target;
+use crate::catalog::Catalog;
 use crate::format::Topic;
+use crate::names::holders;
 
 const TOPICS_NAMED_MAX: usize = 10;
 
@@ -22,7 +22,12 @@ pub struct Choice {
     pub ended: Vec<Topic>,
 }
 
-pub fn choose(archived: &[Topic], target: &Target, request: &RestoreRequest) -> Outcome<Choice> {
+pub fn choose(
+    catalog: &Catalog,
+    archived: &[Topic],
+    target: &Target,
+    request: &RestoreRequest,
+) -> Outcome<Choice> {
     let wanted = Vec::from_iter(archived.iter().filter(|one| is_wanted(&one.name, request)));
     let begun = wanted.iter().find_map(|topic| {
         let mark = target.marks.get(&request.new_name(&topic.name))?;
@@ -45,11 +50,8 @@ pub fn choose(archived: &[Topic], target: &Target, request: &RestoreRequest) -> 
         })?;
     }
     check(&timed, time_ms, "topic", |_| true)?;
-    let mut born = Vec::from_iter(wanted.into_iter().filter(|one| one.created_ms() <= time_ms));
-    born.sort_by_key(|topic| topic.created_ms());
-    let youngest = BTreeMap::from_iter(born.into_iter().map(|topic| (&topic.name, topic)));
-    let (topics, ended) = youngest
-        .into_values()
+    let (topics, ended) = holders(catalog, wanted, time_ms)?
+        .into_iter()
         .cloned()
         .partition(|one| one.until_ms >= time_ms);
     Ok(Choice {

@@ -286,6 +286,7 @@ impl Source {
         let is_gone = whole.is_some_and(|whole| {
             (topic.until_ms + 1..=self.time_ms).contains(&whole.time_ms)
                 && whole.lack_of(&topic.name).is_none()
+                && !whole.excluded.contains(&topic.id)
         });
         if is_gone {
             return self.notes.push(format!(
@@ -310,9 +311,7 @@ impl Source {
         let backup = backups.of_topic(topic)?;
         let settings = backup.settings.topics[name].clone();
         let mut cut = archived.cut(topic.id, self.time_ms)?;
-        let is_last = archived
-            .topic_at(name, i64::MAX)
-            .is_some_and(|last| last.id == topic.id);
+        let is_last = archived.is_last_of_its_name(topic);
         let window = (is_last && !cut.flaws.is_empty())
             .then(|| archived.window(name).ok())
             .flatten();

@@ -151,7 +151,7 @@ pub enum Defect {
     LinksDeleteWithoutWaiting,
     /// A backup does not notice that the log was truncated while it was copied.
     BackupsAreNotConfirmed,
-    /// The manifests do not record that a backup has found a log truncated.
+    /// The manifests keep a truncated log in its first generation of objects.
     TruncationsAreForgotten,
     /// A log whose start has moved back stays in its first generation of objects.
     EarlierStartsAreIgnored,

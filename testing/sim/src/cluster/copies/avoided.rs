@@ -10,9 +10,6 @@
 //! - A failback deletes the history, the tier and the settings that the standby lacks. Here no copy
 //!   has a shorter retention than its source, and the deleted topic's archive and table need not
 //!   have its last records.
-//! - A truncated topic without a tier gets backups again only in a new archive. Here it stays
-//!   stopped, and `ottla.archive.id` is never reset.
-//! - A topic is undeleted after another one has had its name. Here no deleted name is used again.
 //! - A copy's own retention is lost when its source's retention changes; see [`restrict`].
 //! - The last records of a purged topic may be missed without a report. Here only the final cleanup
 //!   purges.

@@ -170,7 +170,11 @@ pub(super) fn apply_to_archive(
     }
     let response = apply_to_store(defect, objects, request);
     let edit: fn(&mut Manifest, &Objects) = match defect {
-        Some(Defect::TruncationsAreForgotten) => |manifest, _| manifest.diverged.clear(),
+        Some(Defect::TruncationsAreForgotten) => |manifest, _| {
+            manifest.diverged.clear();
+            let all = manifest.topics.iter_mut().flat_map(|it| &mut it.partitions);
+            all.for_each(|marks| marks.generation = 0);
+        },
         Some(Defect::EarlierStartsAreIgnored) => keep_first_generations,
         _ => return response,
     };

@@ -63,6 +63,9 @@ impl Operator {
             self.until(|it| it.check_acknowledgement(side))?;
             self.until(|it| it.check_holds(side))?;
         }
+        if scenario.is_archived && scenario.has_deletions {
+            self.check_reused_name()?;
+        }
         self.clean_up(&sides)
     }
 

@@ -165,8 +165,8 @@ impl Oracle {
         let events = &self.events;
         let topic = self.find_topic(name).unwrap_or_default();
         let may_stop = match copy {
-            CopyKind::Tier => false,
-            CopyKind::Archive | CopyKind::Table => events.is_unclean(health.side, name),
+            CopyKind::Archive | CopyKind::Tier => false,
+            CopyKind::Table => events.is_unclean(health.side, name),
             // A compaction that removes tombstones also removes transaction markers.
             CopyKind::Link => {
                 events.is_unclean_anywhere(name)
