@@ -160,7 +160,7 @@ pub fn create(
             } else if lacks_records {
                 is_overtaken = true;
                 goal.fail(task.topic_id, overtaken(task));
-            } else if copied.generation > 0 || copied.end > task.end {
+            } else if copied.generation > catalog.first_generation() || copied.end > task.end {
                 // The previous backup does not show how far the partition is stored if a new
                 // generation has started or another writer is ahead.
                 goal.stored

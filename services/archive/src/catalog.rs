@@ -1,22 +1,28 @@
 //! An open archive: the cluster it belongs to, its backups, and the objects of each partition,
 //! which are verified when read. Nothing is cached, because other processes may be writing.
+//!
+//! A catalog shows the backups and the objects of one branch (`branches.rs`).
 
 use std::sync::Arc;
 
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
-use ottla_store::Store;
+use ottla_store::owner::{self, Branch, Record};
+use ottla_store::{MarkerKind, Store};
 use serde_json::{Value, json};
 
 use crate::format::{FORMAT_WITH_BASES, VERSION};
 
+mod branches;
 mod manifests;
 mod objects;
 mod parts;
 mod pruned;
+mod restored;
 
 pub(crate) use ottla_storage::archive::folder;
 pub use parts::{Cause, Hole, Object, Part, arrange};
 pub use pruned::Pruned;
+pub(crate) use restored::Restored;
 
 const IDENTITY: &str = "ottla-archive.json";
 
@@ -24,6 +30,9 @@ const IDENTITY: &str = "ottla-archive.json";
 pub struct Catalog {
     pub(crate) store: Store,
     cluster_id: Arc<str>,
+    branch: Branch,
+    /// The newest owner record when the archive was opened.
+    owner: Option<Arc<Record>>,
 }
 
 /// Returns `None` if the result failed because the file that was read is damaged or missing.
@@ -44,12 +53,13 @@ pub(crate) fn missing(path: &str) -> Error {
 }
 
 impl Catalog {
-    /// Opens an existing archive without writing to it.
+    /// Opens the owner's branch of an existing archive without writing to it.
     pub fn open(store: Store) -> Outcome<Catalog> {
         let url = store.url();
         // List before reading the identity file: another writer may be creating the archive, and it
         // writes the identity file first.
-        let other = store.list("", None)?.into_iter().next();
+        let names = store.list("", None)?;
+        let other = names.first();
         let foreign = |why: String| {
             Error::new(
                 Reason::ForeignArchive,
@@ -79,10 +89,18 @@ impl Catalog {
                 "the archive has format {format}; this version reads formats up to \
                  {FORMAT_WITH_BASES}"
             ))),
-            (Some(1..), Some(id)) => Ok(Catalog {
-                store,
-                cluster_id: id.into(),
-            }),
+            (Some(1..), Some(id)) => {
+                let owner = match names.iter().any(|name| name == "owner") {
+                    true => owner::read(&store, MarkerKind::Archive)?,
+                    false => None,
+                };
+                Ok(Catalog {
+                    store,
+                    cluster_id: id.into(),
+                    branch: owner.as_ref().map_or(Branch::FIRST, |record| record.owner),
+                    owner: owner.map(Arc::new),
+                })
+            }
             _ => Err(foreign(format!("its {IDENTITY} is damaged")).hint(
                 "the file must be JSON with `format` and `cluster_id`; every manifest \
                      contains both values",

@@ -4,9 +4,11 @@
 //! what is pruned, then for each partition write a note and delete its objects, then delete the
 //! manifests. Only offsets that a kept manifest has passed are deleted, and the objects of topics
 //! that are gone for good (`purged.rs`), so a concurrent writer loses nothing. The objects of a
-//! tiered log stay (`in_use.rs`), and so do those that a damaged base replaces (`bases.rs`).
+//! tiered log stay (`in_use.rs`), and so do those that a damaged base replaces (`bases.rs`). Other
+//! branches are removed whole or not at all (`branches.rs`).
 
 mod bases;
+mod branches;
 mod in_use;
 mod purged;
 
@@ -20,6 +22,7 @@ use crate::catalog::{Catalog, Pruned, folder};
 use crate::format::{Kind, Manifest, Name, PartitionOffsets, Topic};
 use crate::parallel::in_parallel;
 use crate::settings::Settings;
+pub use branches::remove_branch;
 use in_use::InUse;
 
 /// How many backups are searched for the last one that has the cluster-wide settings.
@@ -89,12 +92,14 @@ pub fn prune(catalog: &Catalog, from_ms: i64, dry_run: bool) -> Outcome<Report> 
     if !dry_run {
         in_parallel(&times, |time_ms| catalog.delete_manifest(*time_ms))?;
     }
-    Ok(Report {
+    let mut report = Report {
         backups: times.len(),
         objects: sizes.iter().map(Vec::len).sum(),
         size_bytes: sizes.iter().flatten().sum(),
         kept_from_ms: pruned.before_ms,
-    })
+    };
+    branches::prune_replaced(catalog, from_ms, dry_run, &mut report)?;
+    Ok(report)
 }
 
 /// Returns the last backup of the whole cluster up to `by_ms`.

@@ -4,6 +4,7 @@
 //! and [`execute`] writes. A restore keeps no progress file: the progress of an interrupted restore
 //! is read from the cluster.
 
+pub mod branch;
 pub mod choice;
 mod copy;
 pub mod plan;

@@ -20,7 +20,10 @@ pub(crate) struct ListArgs {
     /// backups; '.*' lists all
     #[arg(long, value_name = "REGEX", value_delimiter = ',')]
     topics: Vec<String>,
-    /// Show the newest N backups
+    /// Show only this branch of an archive that several clusters have written to
+    #[arg(long, value_name = "N")]
+    branch: Option<u16>,
+    /// Show the newest N backups of each branch
     #[arg(
         long,
         value_name = "N",
@@ -32,31 +35,56 @@ pub(crate) struct ListArgs {
 
 pub(super) fn run(args: &ListArgs, client: &ClientArgs) -> Outcome {
     let catalog = Catalog::open(args.location.store(client)?)?;
-    if !args.topics.is_empty() {
-        return topics(&catalog, &args.topics).map(|table| table.print(client.output));
+    let has_branches = catalog.branches()?.len() > 1;
+    let branches = match args.branch {
+        Some(number) => vec![catalog.named_branch(number)?],
+        None if has_branches => catalog.branches_with_backups()?,
+        None => vec![catalog.clone()],
+    };
+    for branch in branches.iter().filter(|_| has_branches) {
+        notice!("{}", branch.origin());
     }
-    let mut all = catalog.times(0..=i64::MAX)?;
-    let times: Vec<i64> = all
-        .by_ref()
-        .rev()
-        .take(args.last)
-        .collect::<Result<_, _>>()?;
-    let mut table = Table::new(&["time", "topics", "partitions", "groups", "lacks"]);
-    let mut damaged = Vec::new();
-    for time_ms in times.iter().rev() {
-        match catalog.manifest(*time_ms) {
-            Err(fault) if fault.reason == Reason::ArchiveDamaged => damaged.push(fault),
-            manifest => table.row(cells(&manifest?)),
+    if !args.topics.is_empty() {
+        let shown = branches.last().unwrap_or(&catalog);
+        if branches.len() > 1 {
+            let branch = shown.branch();
+            notice!("these are the topics of branch {branch}; --branch shows those of another");
         }
+        return topics(shown, &args.topics).map(|table| table.print(client.output));
+    }
+    let mut table = match has_branches {
+        true => Table::new(&["time", "branch", "topics", "partitions", "groups", "lacks"]),
+        false => Table::new(&["time", "topics", "partitions", "groups", "lacks"]),
+    };
+    let mut damaged = Vec::new();
+    let mut count = 0;
+    let mut older = Vec::new();
+    for branch in &branches {
+        let mut all = branch.times(0..=i64::MAX)?;
+        let newest = all.by_ref().rev().take(args.last);
+        let times: Vec<i64> = newest.collect::<Result<_, _>>()?;
+        count += times.len();
+        for time_ms in times.iter().rev() {
+            let mut row = match branch.manifest(*time_ms) {
+                Err(fault) if fault.reason == Reason::ArchiveDamaged => {
+                    damaged.push(fault);
+                    continue;
+                }
+                manifest => cells(&manifest?),
+            };
+            if has_branches {
+                row.insert(1, branch.branch().0.into());
+            }
+            table.row(row);
+        }
+        older.extend(all.next().transpose()?);
     }
     table.print(client.output);
-    if let Some(oldest) = all.next() {
-        notice!(
-            "older backups go back to {}; --last shows more",
-            time_text(oldest?)
-        );
+    if let Some(oldest) = older.into_iter().min() {
+        let time = time_text(oldest);
+        notice!("older backups go back to {time}; --last shows more");
     }
-    first_of(damaged, times.len())
+    first_of(damaged, count)
 }
 
 fn cells(manifest: &Manifest) -> Vec<serde_json::Value> {

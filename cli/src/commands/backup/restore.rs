@@ -34,6 +34,10 @@ pub(crate) struct RestoreArgs {
         allow_hyphen_values = true
     )]
     at: String,
+    /// Restore from this branch, as `ottla backup list` shows it; needed only if the archive has
+    /// the backups of several clusters
+    #[arg(long, value_name = "N")]
+    branch: Option<u16>,
     /// Restore only the topics whose whole name matches a regular expression; users, ACLs and
     /// quotas are then omitted
     #[arg(long, value_name = "REGEX", value_delimiter = ',')]
@@ -123,7 +127,16 @@ pub(super) fn run(args: &RestoreArgs, client: &ClientArgs) -> Outcome {
     let now_ms = epoch_ms(SystemTime::now());
     let request = args.request(now_ms)?;
     let catalog = Catalog::open(args.location.store(client)?)?;
-    let plan = restore::prepare(&catalog, &mut client.connect()?, &request, now_ms)?;
+    let mut cluster = client.connect()?;
+    let catalog = match args.branch {
+        Some(number) => catalog.named_branch(number)?,
+        None => restore::branch::choose(&catalog, &mut cluster, &request)?,
+    };
+    if catalog.owner().is_some_and(|it| !it.claims.is_empty()) {
+        notice!("restoring from this branch: {}", catalog.origin());
+    }
+    let plan = restore::prepare(&catalog, &mut cluster, &request, now_ms)?;
+    drop(cluster);
     show(&plan, client.output);
     first_of(plan.obstacles.clone(), 0)?;
     if args.dry_run {
@@ -147,6 +160,13 @@ pub(super) fn run(args: &RestoreArgs, client: &ClientArgs) -> Outcome {
         began.elapsed().as_secs_f64()
     );
     if missing.is_empty() {
+        let noted = ottla_client::cluster::Cluster::connect(options).and_then(|mut cluster| {
+            restore::branch::note_restored(&catalog, &mut cluster, &plan, &request)
+        });
+        if let Err(error) = noted {
+            let cause = error.summary();
+            notice!("the archive has no note of this restore, so it keeps these backups: {cause}");
+        }
         Ok(())
     } else {
         let what = "the restore skipped the data reported as missing";

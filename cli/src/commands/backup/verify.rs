@@ -2,7 +2,7 @@
 
 use clap::Args;
 use ottla_archive::catalog::{Catalog, Cause};
-use ottla_archive::verify::{Finding, verify};
+use ottla_archive::verify::{Finding, Report, verify};
 use ottla_client::error::Error;
 
 use super::{Location, chosen};
@@ -25,19 +25,33 @@ const TOPICS_NAMED_MAX: usize = 5;
 
 pub(super) fn run(args: &VerifyArgs, client: &ClientArgs) -> Outcome {
     let catalog = Catalog::open(args.location.store(client)?)?;
-    let known = if args.topics.is_empty() {
-        Vec::new()
-    } else {
-        catalog.newest()?.topics
-    };
+    let mut branches = catalog.branches_with_backups()?;
+    if branches.is_empty() {
+        branches.push(catalog.clone());
+    }
+    let mut known = Vec::new();
+    for branch in branches.iter().filter(|_| !args.topics.is_empty()) {
+        known.extend(branch.newest()?.topics);
+    }
     let wanted = chosen(
         &args.topics,
         &Vec::from_iter(known.iter().map(|topic| &*topic.name)),
     )?;
     let meter = Meter::new();
-    let report = verify(&catalog, &wanted, &|done, total| {
-        meter.show("verifying", done, total)
-    })?;
+    let mut report = Report::default();
+    for branch in &branches {
+        let watcher = |done, total| meter.show("verifying", done, total);
+        let mut found = verify(branch, &wanted, &watcher)?;
+        for finding in found.findings.iter_mut().filter(|_| branches.len() > 1) {
+            finding.detail = format!("{} (branch {})", finding.detail, branch.branch());
+        }
+        report.backups += found.backups;
+        report.objects += found.objects;
+        report.size_bytes += found.size_bytes;
+        report.findings.extend(found.findings);
+        report.unnoted = report.unnoted.or(found.unnoted);
+        report.not_compared = found.not_compared;
+    }
     drop(meter);
     if !report.findings.is_empty() || client.output != OutputFormat::Table {
         table(&report.findings).print(client.output);

@@ -2,7 +2,7 @@
 //! store and do not learn its location. Topics are looked up by id, so none is found in another
 //! cluster's archive.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use ottla_client::error::{Error, Outcome, Reason};
 use ottla_protocol::types::TopicId;
@@ -12,6 +12,7 @@ use ottla_state::{At, Refusal, StateError};
 use ottla_state_engine::archive::Archive;
 use ottla_state_engine::partition::Limits;
 use ottla_store::{Store, Threads};
+use parking_lot::Mutex;
 
 use super::cache::ObjectCache;
 use super::cut::CutFinder;
@@ -21,7 +22,7 @@ use crate::catalog::Catalog;
 pub struct ServedArchive {
     store: Store,
     cache_bytes: usize,
-    cache: OnceLock<Arc<ObjectCache>>,
+    cache: Mutex<Option<Arc<ObjectCache>>>,
 }
 
 impl ServedArchive {
@@ -30,18 +31,27 @@ impl ServedArchive {
         ServedArchive {
             store: store.session("state", Threads::default()),
             cache_bytes,
-            cache: OnceLock::new(),
+            cache: Mutex::default(),
         }
     }
 
+    /// Returns the cache of the owner's branch. During a conflict, that branch may have the
+    /// records of the other cluster, so the archive counts as empty.
     fn cache(&self) -> Outcome<Arc<ObjectCache>> {
-        if let Some(cache) = self.cache.get() {
-            return Ok(Arc::clone(cache));
-        }
         let catalog = Catalog::open(self.store.clone())?;
-        Ok(Arc::clone(self.cache.get_or_init(|| {
-            Arc::new(ObjectCache::new(catalog, self.cache_bytes))
-        })))
+        if catalog.has_conflict() {
+            return Err(catalog.no_backup());
+        }
+        let mut cache = self.cache.lock();
+        cache.take_if(|it| it.catalog.branch() != catalog.branch());
+        let new = || Arc::new(ObjectCache::new(catalog, self.cache_bytes));
+        Ok(Arc::clone(cache.get_or_insert_with(new)))
+    }
+
+    /// Returns the cache in which the cut of a query was found.
+    fn last_cache(&self) -> Outcome<Arc<ObjectCache>> {
+        let known = self.cache.lock().clone();
+        known.map_or_else(|| self.cache(), Ok)
     }
 
     fn cut(
@@ -86,7 +96,7 @@ impl Archive for ServedArchive {
         let answer = match &query.ask {
             Query::ArchivedCut(at) => self.cut(topic, query.topic_id, at, watch),
             _ => self
-                .cache()
+                .last_cache()
                 .map_err(failed)
                 .and_then(|one| log::state(&one, query, limits, watch)),
         };

@@ -40,7 +40,8 @@ impl Goal {
         let had_diverged = last.diverged.clone();
         let last = last.partition_offsets();
         let now = self.manifest.partition_offsets();
-        let before = |task: &Task| last.get(&task.of()).copied().unwrap_or_default();
+        let none = catalog.no_offsets();
+        let before = |task: &Task| last.get(&task.of()).copied().unwrap_or(none);
         let elected = self.with_new_epoch(&last);
         let has_new_epoch = |task: &Task| elected.contains(&task.of());
         let starts_earlier = |task: &Task| now[&task.of()].start < before(task).start;

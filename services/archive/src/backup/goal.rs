@@ -287,13 +287,14 @@ impl Goal {
         }
         let mut last = last.partition_offsets();
         for (of, &generation) in &self.renewed {
-            let marks = last.entry(*of).or_default();
+            let marks = last.entry(*of).or_insert(catalog.no_offsets());
             if marks.generation < generation {
                 marks.generation = generation;
                 marks.end = 0;
             }
         }
-        let before = |task: &Task| last.get(&task.of()).copied().unwrap_or_default();
+        let none = catalog.no_offsets();
+        let before = |task: &Task| last.get(&task.of()).copied().unwrap_or(none);
         let mut open = self.tasks.clone();
         open.retain(|task| self.is_open(task));
         let found = in_parallel(&open, |task| stored(catalog, task, before(task)))?;
@@ -314,8 +315,8 @@ impl Goal {
         for topic in &mut self.manifest.topics {
             for (partition, marks) in (0..).zip(&mut topic.partitions) {
                 let of = (topic.id, partition);
-                marks.generation = self.stored.get(&of).map_or(0, |it| it.0);
-                if marks.generation > last.get(&of).map_or(0, |it| it.generation) {
+                marks.generation = self.stored.get(&of).map_or(none.generation, |it| it.0);
+                if marks.generation > last.get(&of).unwrap_or(&none).generation {
                     self.renewed.insert(of, marks.generation);
                 }
             }

@@ -119,7 +119,8 @@ impl Plan {
         let mut names = catalog.names(task.of(), None)?;
         loop {
             let generations = names.iter().map(|name| name.generation);
-            let generation = generations.fold(promised.generation, u32::max);
+            let lowest = promised.generation.max(catalog.first_generation());
+            let generation = generations.fold(lowest, u32::max);
             let promised = if generation == promised.generation {
                 promised.end
             } else {

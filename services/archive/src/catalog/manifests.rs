@@ -15,11 +15,11 @@ fn day(time_ms: i64) -> String {
     time_text(time_ms)[.."2026-12-18".len()].to_owned()
 }
 
-fn path(time_ms: i64) -> String {
-    format!("manifests/{}/{time_ms}.json", day(time_ms))
-}
-
 impl Catalog {
+    fn manifest_path(&self, time_ms: i64) -> String {
+        self.own_path(&format!("manifests/{}/{time_ms}.json", day(time_ms)))
+    }
+
     /// Returns the backup times in ascending order. A day's folder is listed only when the iterator
     /// reaches it.
     pub fn times(
@@ -37,13 +37,13 @@ impl Catalog {
         within: RangeInclusive<i64>,
     ) -> Outcome<impl DoubleEndedIterator<Item = Outcome<i64>>> {
         let wanted = day(*within.start())..=day(*within.end());
-        let mut days = self.store.list("manifests", None)?;
+        let mut days = self.store.list(&self.own_path("manifests"), None)?;
         days.retain(|day| wanted.contains(day) && day.len() == wanted.end().len());
         Ok(days.into_iter().flat_map(move |day| {
-            let folder = format!("manifests/{day}");
+            let folder = self.own_path(&format!("manifests/{day}"));
             let time = |name: &String| {
                 let time_ms = name.strip_suffix(".json")?.parse().ok()?;
-                let is_in_place = path(time_ms) == format!("{folder}/{name}");
+                let is_in_place = self.manifest_path(time_ms) == format!("{folder}/{name}");
                 (is_in_place && within.contains(&time_ms)).then_some(Ok(time_ms))
             };
             match self.store.list(&folder, None) {
@@ -54,10 +54,11 @@ impl Catalog {
     }
 
     pub fn manifest(&self, time_ms: i64) -> Outcome<Manifest> {
-        let read = self.decoded(&path(time_ms), SIZE_BYTES_MAX, |bytes| {
+        let path = self.manifest_path(time_ms);
+        let read = self.decoded(&path, SIZE_BYTES_MAX, |bytes| {
             Manifest::decode(bytes, &self.cluster_id, time_ms)
         });
-        let read = read.and_then(|found| found.ok_or_else(|| missing(&path(time_ms))));
+        let read = read.and_then(|found| found.ok_or_else(|| missing(&path)));
         read.map_err(|error| match error.reason {
             Reason::ArchiveDamaged => {
                 error.hint("remove that file: the other backups do not need it")
@@ -96,7 +97,7 @@ impl Catalog {
     }
 
     pub(crate) fn delete_manifest(&self, time_ms: i64) -> Outcome {
-        Ok(self.store.delete(&path(time_ms))?)
+        Ok(self.store.delete(&self.manifest_path(time_ms))?)
     }
 
     pub(crate) fn no_backup(&self) -> Error {
@@ -116,10 +117,15 @@ impl Catalog {
         Ok(Manifest::default())
     }
 
-    /// Returns whether a kept backup has the topic.
+    /// Returns whether a kept backup of any branch has the topic.
     pub fn has_backup_of(&self, topic_id: TopicId) -> Outcome<bool> {
-        let newest = self.last_intact(i64::MAX)?;
-        Ok(newest.topics.iter().any(|topic| topic.id == topic_id))
+        for branch in self.branches()?.iter().rev() {
+            let newest = branch.last_intact(i64::MAX)?;
+            if newest.topics.iter().any(|topic| topic.id == topic_id) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Writes the manifest, which completes the backup. All of its objects must already be stored.
@@ -190,7 +196,7 @@ impl Catalog {
             )
             .why(error.to_string())
         })?;
-        let path = path(manifest.time_ms);
+        let path = self.manifest_path(manifest.time_ms);
         Ok(self.store.put(&path, vec![bytes.into()])?)
     }
 }

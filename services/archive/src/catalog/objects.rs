@@ -3,6 +3,7 @@
 use ottla_client::error::Outcome;
 use ottla_protocol::batch::BatchHeader;
 use ottla_protocol::types::TopicId;
+use ottla_store::owner::Branch;
 
 use super::{Catalog, Object, Part, arrange, folder, missing, unless_damaged};
 use crate::format::{self, Name, Piece, Topic};
@@ -25,16 +26,19 @@ impl Catalog {
         Ok(parts)
     }
 
-    /// Lists the object names in a partition's folder. With `beyond` (a generation and an offset in
-    /// it), only the names after that position are listed.
+    /// Lists this branch's object names in a partition's folder. With `beyond` (a generation and an
+    /// offset in it), only the names after that position are listed.
     pub(crate) fn names(
         &self,
         of: (TopicId, i32),
         beyond: Option<(u32, i64)>,
     ) -> Outcome<Vec<Name>> {
+        let own = self.branch().generations();
+        let beyond = beyond.max((own.start > 0).then_some((own.start, 0)));
         let after = beyond.map(|(generation, end)| Name::behind(generation, end));
         let names = self.store.list(&folder(of), after.as_deref())?;
-        Ok(names.iter().filter_map(|name| Name::parse(name)).collect())
+        let names = names.iter().filter_map(|name| Name::parse(name));
+        Ok(names.filter(|it| own.contains(&it.generation)).collect())
     }
 
     /// Returns the pieces with the object's offsets, from its replacements if it is gone.
@@ -86,7 +90,8 @@ impl Catalog {
         let of = object.of();
         let generation = object.name.generation;
         let wanted = &object.offsets;
-        let mut names = self.names(of, Some((generation, wanted.start)))?;
+        let branch = self.on_branch(Branch::of_generation(generation));
+        let mut names = branch.names(of, Some((generation, wanted.start)))?;
         names.retain(|name| *name != object.name && name.offsets.start < wanted.end);
         let mut pieces = Vec::new();
         let parts = arrange(of, &names, generation, wanted.clone()).into_iter();

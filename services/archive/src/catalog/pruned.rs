@@ -13,7 +13,8 @@ const PATH: &str = "pruned.json";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pruned {
-    /// Times before this one are pruned. It is the time of a backup, or 0.
+    /// Times before this one are pruned. It is the time of a backup, or 0, or the highest
+    /// time if the branch has been removed.
     pub before_ms: i64,
     /// Earlier backups that are kept because each is the last backup of some topic or of the
     /// cluster-wide settings.
@@ -28,16 +29,18 @@ impl Pruned {
 
 impl Catalog {
     pub fn pruned(&self) -> Outcome<Pruned> {
-        let Some(bytes) = self.store.get(PATH, SIZE_BYTES_MAX)? else {
+        let path = self.own_path(PATH);
+        let Some(bytes) = self.store.get(&path, SIZE_BYTES_MAX)? else {
             return Ok(Pruned::default());
         };
         serde_json::from_slice(&bytes).map_err(|_| {
-            damaged(PATH, "is corrupt").hint("remove that file, and run `ottla backup prune` again")
+            damaged(&path, "is corrupt")
+                .hint("remove that file, and run `ottla backup prune` again")
         })
     }
 
     pub(crate) fn put_pruned(&self, pruned: &Pruned) -> Outcome {
         let bytes = serde_json::to_vec(pruned).expect("numbers always serialize to JSON");
-        Ok(self.store.put(PATH, vec![bytes.into()])?)
+        Ok(self.store.put(&self.own_path(PATH), vec![bytes.into()])?)
     }
 }

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use ottla_protocol::types::{Offset, TopicId};
 use ottla_storage::log::WindowBound;
+use ottla_store::owner::Branch;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -83,7 +84,11 @@ impl Topic {
     /// empty.
     pub(crate) fn offsets(&self, partition: i32) -> PartitionOffsets {
         let found = self.partitions.get(partition as usize);
-        found.copied().unwrap_or_default()
+        let generation = self.partitions.first().map_or(0, |it| it.generation);
+        found.copied().unwrap_or_else(|| PartitionOffsets {
+            generation: Branch::of_generation(generation).generations().start,
+            ..PartitionOffsets::default()
+        })
     }
 
     pub(crate) fn created_ms(&self) -> i64 {

@@ -1,0 +1,134 @@
+//! The branches of an archive. Each has its own backups and its own generations of objects, so no
+//! reader or writer can mix the records of two clusters. Only the folders of the objects are shared.
+
+use std::collections::BTreeSet;
+
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_store::owner::{Branch, Cause, Claim, Record};
+
+use super::Catalog;
+use crate::format::PartitionOffsets;
+
+const FOLDER: &str = "branches";
+
+impl Catalog {
+    pub fn branch(&self) -> Branch {
+        self.branch
+    }
+
+    pub fn on_branch(&self, branch: Branch) -> Catalog {
+        Catalog {
+            branch,
+            ..self.clone()
+        }
+    }
+
+    /// Returns the newest owner record as of the time when the archive was opened.
+    pub fn owner(&self) -> Option<&Record> {
+        self.owner.as_deref()
+    }
+
+    pub fn has_conflict(&self) -> bool {
+        self.owner().is_some_and(|it| it.conflict_ms.is_some())
+    }
+
+    /// Returns whether a cluster may still write in this branch.
+    pub(crate) fn has_writer(&self) -> bool {
+        self.owner().is_none_or(|record| {
+            record.owner == self.branch || record.writers.iter().any(|it| it.0 == self.branch)
+        })
+    }
+
+    /// Returns the path of a file of this branch. Branch 0 has the paths of earlier releases.
+    pub(crate) fn own_path(&self, path: &str) -> String {
+        match self.branch.is_first() {
+            true => path.to_owned(),
+            false => format!("{FOLDER}/{}/{path}", self.branch),
+        }
+    }
+
+    pub(crate) fn first_generation(&self) -> u32 {
+        self.branch.generations().start
+    }
+
+    /// Returns the offsets of a partition that has no backup in this branch.
+    pub(crate) fn no_offsets(&self) -> PartitionOffsets {
+        PartitionOffsets {
+            generation: self.first_generation(),
+            ..PartitionOffsets::default()
+        }
+    }
+
+    /// Returns all branches, oldest first. The folders count too, because the owner records may be
+    /// lost, or older than a branch.
+    pub fn branches(&self) -> Outcome<Vec<Catalog>> {
+        let names = self.store.list(FOLDER, None)?;
+        let stored = names
+            .iter()
+            .filter_map(|name| name.parse().ok().map(Branch));
+        let mut all = BTreeSet::from_iter(stored);
+        all.extend([Branch::FIRST, self.branch]);
+        all.extend(self.claims().iter().map(|claim| claim.branch));
+        Ok(all.into_iter().map(|it| self.on_branch(it)).collect())
+    }
+
+    /// Returns the branches that have a backup, oldest first.
+    pub fn branches_with_backups(&self) -> Outcome<Vec<Catalog>> {
+        let mut found = Vec::new();
+        for one in self.branches()? {
+            let last = one.times(0..=i64::MAX)?.next_back().transpose()?;
+            found.extend(last.map(|_| one));
+        }
+        Ok(found)
+    }
+
+    /// Returns the branch that a user has named.
+    pub fn named_branch(&self, number: u16) -> Outcome<Catalog> {
+        let mut all = self.branches()?.into_iter();
+        all.find(|it| it.branch == Branch(number)).ok_or_else(|| {
+            let what = format!("{} has no branch {number}", self.url());
+            Error::new(Reason::UnknownBranch, ErrorKind::NotFound, what)
+                .hint("`ottla backup list` shows the branches")
+        })
+    }
+
+    pub(crate) fn claims(&self) -> &[Claim] {
+        self.owner()
+            .map(|it| it.claims.as_slice())
+            .unwrap_or_default()
+    }
+
+    /// Returns the claims that lead from branch 0 to this branch.
+    pub(crate) fn ancestry(&self) -> Vec<Claim> {
+        let mut claims = Vec::new();
+        let mut branch = self.branch;
+        for claim in self.claims().iter().rev() {
+            if claim.branch == branch {
+                claims.insert(0, *claim);
+                branch = claim.parent;
+            }
+        }
+        claims
+    }
+
+    /// Says how this branch began, and whether it is the owner's.
+    pub fn origin(&self) -> String {
+        let claim = self.claims().iter().find(|it| it.branch == self.branch);
+        let began = claim.map(|claim| {
+            let how = match claim.cause {
+                Cause::Conflict => "began in a conflict over",
+                Cause::TakeOver => "took over from",
+                Cause::Return => "continues",
+            };
+            let time = ottla_state::time_text(claim.time_ms);
+            format!("{how} branch {} at {time}", claim.parent)
+        });
+        let began = began.unwrap_or_else(|| match self.branch.is_first() {
+            true => "began with the archive".to_owned(),
+            false => "has no owner record".to_owned(),
+        });
+        let is_owner = !self.has_conflict() && self.owner().map(|it| it.owner) == Some(self.branch);
+        let owner = if is_owner { " (the owner)" } else { "" };
+        format!("branch {}{owner} {began}", self.branch)
+    }
+}
