@@ -93,6 +93,9 @@ private_tags! {
     /// In the request, as JSON: names of topics. In the response, as JSON: a
     /// [`TieredReplica`](crate::tiering::TieredReplica) for each of this broker's tiered replicas.
     TIERS_TAG: i32 = 10_006 in DescribeCluster, level 0;
+    /// In the request, as JSON: a [`RepairRequest`](crate::tiering::RepairRequest). In the
+    /// response, as JSON: a [`RepairReply`](crate::tiering::RepairReply).
+    REPAIR_TAG: i32 = 10_010 in DescribeCluster, level 2;
 
     /// In the only topic of the request: undelete it. The value is its id, or zeros.
     UNDELETE_TAG: i32 = 10_000 in CreateTopics, level 0;

@@ -1,5 +1,9 @@
 //! The figures of a tiered partition, which a broker reports as JSON in a tagged field and in its
 //! metrics, and the tiers that a restore attaches to a new topic.
+//!
+//! The messages by which `ottla backup repair` makes a leader mend its tier are here too.
+
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
@@ -75,4 +79,44 @@ pub struct AttachedTier {
     /// The age and size of the first object.
     pub oldest_ms: i64,
     pub oldest_bytes: u64,
+}
+
+/// Asks a leader to check the index and the objects of a tier, and to mend them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RepairRequest {
+    pub topic_id: TopicId,
+    pub partition: i32,
+    /// A random number that all requests for one repair share.
+    pub token: u64,
+    /// If it is false, the request only asks for the progress.
+    pub starts: bool,
+    /// The lost offsets within this range are given up.
+    pub skip: Option<Range<i64>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RepairReply {
+    /// The broker does not lead the tiered partition, or has not started this repair.
+    Unknown,
+    Running,
+    Failed(String),
+    Done(Repaired),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Repaired {
+    pub is_index_rebuilt: bool,
+    /// The offsets whose lost objects have been replaced.
+    pub replaced: Vec<Range<i64>>,
+    pub skipped: Vec<Range<i64>>,
+    pub lost: Vec<LostRange>,
+}
+
+/// Offsets at which the readers of a tier fail, and the generation that should have them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LostRange {
+    pub offsets: Range<i64>,
+    pub generation: u32,
 }

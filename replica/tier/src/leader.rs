@@ -8,8 +8,10 @@
 mod copy;
 mod expire;
 mod generation;
+mod mend;
 mod merge;
 mod outcomes;
+mod rebuild;
 mod recover;
 mod sweep;
 

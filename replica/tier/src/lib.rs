@@ -24,6 +24,7 @@ mod manager;
 mod memory;
 mod read;
 mod release;
+mod repairs;
 mod search;
 mod status;
 pub mod store;
@@ -87,6 +88,7 @@ pub struct Tier {
     copy_quota: Budget,
     fetch_quota: Budget,
     rng: Mutex<StdRng>,
+    repairs: repairs::Requests,
     pub status: Status,
 }
 
@@ -117,6 +119,7 @@ impl Tier {
             copy_quota: Budget::default(),
             fetch_quota: Budget::default(),
             rng: Mutex::new(StdRng::seed_from_u64(seed)),
+            repairs: Mutex::default(),
             status: Status::new(board, Arc::clone(&replicas.partitions)),
         })
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_controller::Service;
+use ottla_protocol::tiering::RepairReply;
 use ottla_protocol::topic_name::hidden_id;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_replica::partition::{Partition, TierView};
@@ -18,6 +19,7 @@ use crate::first_check::FirstCheck;
 use crate::garbage::Trash;
 use crate::jobs::{Jobs, TICK};
 use crate::leader::{Leader, Sweep};
+use crate::repairs::Mending;
 use crate::status::{Activity, failure};
 use crate::{PartitionId, Tier, TierError};
 
@@ -46,6 +48,7 @@ struct Upkeep {
     last_sweep_after: Option<Instant>,
     /// The end of the segments that were due for copying in the last round.
     sealed_to: Offset,
+    mending: Mending,
 }
 
 enum Ended {
@@ -105,7 +108,8 @@ impl ManagerTask {
                 let upkeep = self.replicas.get(&partition.key()).and_then(Option::as_ref);
                 let is_first = self.first_check.waits_for(partition.key())
                     && upkeep.is_none_or(|it| it.led_in.is_none());
-                is_low || is_first || partition.is_behind_tier()
+                let is_asked = tier.running_repair(partition.key()).is_some();
+                is_low || is_first || is_asked || partition.is_behind_tier()
             };
             let Some(view) = (is_round || is_urgent()).then(|| partition.tier_view()) else {
                 continue;
@@ -127,6 +131,7 @@ impl ManagerTask {
         if is_round {
             self.replicas
                 .retain(|id, upkeep| upkeep.is_none() || is_hosted(id));
+            tier.repairs.lock().retain(|id, _| is_hosted(id));
             tier.prune_status(now);
         }
     }
@@ -158,8 +163,16 @@ impl ManagerTask {
         {
             let tier = Arc::clone(&self.tier);
             self.jobs.push(Box::pin(async move {
-                let result = tier.maintain(&partition, &mut upkeep).await;
                 let id = partition.key();
+                let repair = tier.running_repair(id);
+                let result = tier.maintain(&partition, &mut upkeep).await;
+                if let Some(repair) = &repair {
+                    let why = match &result {
+                        Err(error) => error.to_string(),
+                        Ok(_) => "this broker may not change the tier now".to_owned(),
+                    };
+                    tier.end_repair(repair, RepairReply::Failed(why));
+                }
                 let now = tier.clock.now();
                 tier.status
                     .note(id, Activity::Maintaining, result.as_ref().err(), now);
@@ -305,6 +318,7 @@ impl Tier {
         let is_new = std::mem::replace(&mut upkeep.led_in, epoch) != epoch;
         if is_new {
             upkeep.has_outcomes = false;
+            upkeep.mending = Mending::default();
             upkeep.sweep = None;
             upkeep.next_sweep = None;
             // The requests of the previous leader may still be under way.
@@ -346,6 +360,11 @@ impl Tier {
         }
         if leader.state().index.root.is_none() && view.config.tiering.copies() {
             leader.create_index().await?;
+        }
+        let of = partition.key();
+        if self.mend_if_due(of, leader, &mut upkeep.mending).await? {
+            upkeep.sweep = None;
+            upkeep.next_sweep = upkeep.next_sweep.map(|_| self.clock.now());
         }
         let expired = leader.expire().await;
         let copied = async {
@@ -406,7 +425,8 @@ impl Tier {
             .note(partition.key(), Activity::Checking, loss, now);
         self.status.note_gaps(partition, &sweep.gaps);
         // After a loss, sweep again soon, so that the problem clears once it has been repaired.
-        let rounds = match loss.is_some() || !sweep.gaps.is_empty() {
+        upkeep.mending.has_loss = loss.is_some() || !sweep.gaps.is_empty();
+        let rounds = match upkeep.mending.has_loss {
             true => DELETED_TOPICS_ROUNDS,
             false => SWEEP_ROUNDS,
         };

@@ -1,7 +1,8 @@
 //! DescribeCluster: returns the cluster id, the brokers' addresses for the client's listener, and
 //! the node to send admin requests to. Private tagged fields add this broker's health report, its
 //! stray log folders, the states of the nodes, the topics that can be undeleted, its samples for
-//! charts, the progress of its archiving, and the figures of its tiered replicas.
+//! charts, the progress of its archiving, and the figures of its tiered replicas. One of them
+//! starts the repair of a tier.
 
 use ottla_metrics::last_hour::Subject;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,7 +13,8 @@ use ottla_protocol::health::Report;
 use ottla_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use ottla_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use ottla_protocol::private_tags::{
-    ARCHIVING_TAG, HIDDEN_TOPICS_TAG, NODES_TAG, REPORT_TAG, SAMPLES_TAG, STRAYS_TAG, TIERS_TAG,
+    ARCHIVING_TAG, HIDDEN_TOPICS_TAG, NODES_TAG, REPAIR_TAG, REPORT_TAG, SAMPLES_TAG, STRAYS_TAG,
+    TIERS_TAG,
 };
 use ottla_security::acl::{Operation, ResourceType};
 
@@ -120,6 +122,11 @@ fn private_fields(
         let is_wanted =
             |name: &str| topics.contains(name) && may_see(ctx, &Subject::Topic(name.into()));
         fields.insert(TIERS_TAG, json(&tier::replicas(ctx.broker, is_wanted)));
+    }
+    if let Some(repair) = request.unknown_tagged_fields.get(&REPAIR_TAG)
+        && let Ok(repair) = serde_json::from_slice(repair)
+    {
+        fields.insert(REPAIR_TAG, json(&ctx.broker.tier.repair(repair)));
     }
     fields
 }

@@ -9,6 +9,7 @@ use ottla_controller::command::NodeChange;
 use ottla_protocol::health::{StrayFolder, losses};
 use ottla_protocol::messages as api;
 use ottla_protocol::private_tags as tags;
+use ottla_protocol::tiering::RepairRequest;
 use ottla_protocol::types::BrokerId;
 
 use crate::handlers::configs::resource::ResourceType;
@@ -141,9 +142,26 @@ pub(super) fn private_fields(request: &api::DescribeClusterRequest) -> String {
         tags::SAMPLES_TAG => "the samples for charts",
         tags::ARCHIVING_TAG => "the progress of archiving",
         tags::TIERS_TAG => "the figures of tiered replicas",
+        tags::REPAIR_TAG => "the progress of a repair",
         _ => "an unknown field",
     });
     format!("read {}", list(asked))
+}
+
+/// Describes the repair of a tier that a request starts, if it starts one.
+pub(super) fn tier_repair(request: &api::DescribeClusterRequest) -> Option<String> {
+    let json = request.unknown_tagged_fields.get(&tags::REPAIR_TAG)?;
+    let repair: RepairRequest = serde_json::from_slice(json).ok()?;
+    let id = repair.topic_id.0;
+    let mut action = format!(
+        "repair the tier of topic {id}, partition {}",
+        repair.partition
+    );
+    if let Some(skip) = repair.skip {
+        let last = skip.end.saturating_sub(1);
+        action += &format!(", and skip the lost offsets {} to {last}", skip.start);
+    }
+    repair.starts.then_some(action)
 }
 
 /// Describes an operation on a configuration. `keys` are those that it changes.

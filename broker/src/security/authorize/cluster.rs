@@ -13,7 +13,7 @@ use crate::handlers::configs::resource::ResourceType;
 use crate::security::audit::bounded;
 
 /// Any client may list the brokers. The information requested through Ottla's private tagged fields
-/// requires the Describe right.
+/// requires the Describe right, and starting the repair of a tier requires Alter.
 pub(super) fn describe(
     requester: &Requester,
     [describe]: [Right; 1],
@@ -21,6 +21,10 @@ pub(super) fn describe(
 ) -> GuardOutcome<api::DescribeClusterResponse> {
     let action = || actions::private_fields(request);
     if !request.unknown_tagged_fields.is_empty() && !requester.may_do(describe, CLUSTER, action) {
+        request.unknown_tagged_fields.clear();
+    }
+    let alter = Right(Operation::Alter, describe.1);
+    if actions::tier_repair(request).is_some_and(|it| !requester.may_do(alter, CLUSTER, || it)) {
         request.unknown_tagged_fields.clear();
     }
     GuardOutcome::Amend(Box::new(move |response, requester| {

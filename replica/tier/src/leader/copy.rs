@@ -69,7 +69,7 @@ impl Builder {
     }
 
     /// A negative log start offset means "unknown" to readers, so that field carries the nonce.
-    fn push(&mut self, mut piece: Piece, nonce: u64) {
+    pub(super) fn push(&mut self, mut piece: Piece, nonce: u64) {
         if self.draft.size_bytes() == 0 {
             piece.log_start = (nonce | 1 << 63) as i64;
         }
@@ -77,14 +77,14 @@ impl Builder {
     }
 
     /// Updates the open transactions of a root whose next object this is.
-    fn note_transactions(&self, root: &mut Root) {
+    pub(super) fn note_transactions(&self, root: &mut Root) {
         root.open.retain(|id, _| !self.ended.contains(id));
         for (&producer_id, &open) in &self.open {
             root.open.entry(producer_id).or_insert(open);
         }
     }
 
-    fn entry(&mut self, name: ObjectName, from: i64) -> Entry {
+    pub(super) fn entry(&mut self, name: ObjectName, from: i64) -> Entry {
         self.aborted
             .sort_unstable_by_key(|&(_, first, last)| (first, Reverse(last)));
         self.aborted.dedup_by_key(|&mut (_, first, _)| first);
@@ -263,7 +263,7 @@ impl<'a> Leader<'a> {
 
     /// Reads the log from the start of `offsets` until the object has `max_bytes`. With `expected`,
     /// it also returns whether the log has exactly those batches.
-    fn read(
+    pub(super) fn read(
         &self,
         offsets: Range<i64>,
         max_bytes: u64,
@@ -296,7 +296,7 @@ impl<'a> Leader<'a> {
     }
 
     /// Verifies the batches of a piece, and adds their times and aborted transactions.
-    fn describe(
+    pub(super) fn describe(
         &self,
         piece: &Piece,
         aborted: &[AbortedTransaction],

@@ -14,6 +14,7 @@ use ottla_storage::archive::{IndexName, Kind, Name, folder, index_folder};
 
 use super::Leader;
 use super::copy::unlisted;
+use super::mend::overlap;
 use crate::TierError;
 use crate::garbage::Garbage;
 use crate::index::{Entry, Root};
@@ -77,15 +78,13 @@ impl Leader<'_> {
             listed.insert(entry.name.seal.checksum);
         }
         let is_spare = |name: &Name| {
-            let overlaps = |lack: &Lack| {
-                name.offsets.start.max(lack.offsets.start) < name.offsets.end.min(lack.offsets.end)
-            };
+            let mut lost = lacks.iter().map(|lack| &lack.offsets).chain(&sweep.gaps);
             let is_listed = match name.kind {
                 Kind::Records(seal) | Kind::Damaged(seal) => listed.contains(&seal.checksum),
                 Kind::Removed => false,
             };
             // Another copy of a lost object may be the only one left.
-            !is_listed && !lacks.iter().any(overlaps)
+            !is_listed && !lost.any(|offsets| overlap(offsets, &name.offsets))
         };
         let spare = names.into_iter().filter(is_spare);
         let mut garbage = Vec::from_iter(spare.filter_map(|it| classify(&root, it, is_backed_up)));
@@ -137,7 +136,10 @@ fn offsets_of_page(cursor: &str, names: &[Name], last: Option<&str>) -> Range<i6
 }
 
 /// Returns the parts of `offsets` that none of the ascending ranges in `indexed` has.
-fn gaps(offsets: Range<i64>, indexed: impl Iterator<Item = Range<i64>>) -> Vec<Range<i64>> {
+pub(super) fn gaps(
+    offsets: Range<i64>,
+    indexed: impl Iterator<Item = Range<i64>>,
+) -> Vec<Range<i64>> {
     let mut gaps = Vec::new();
     let mut next = offsets.start;
     for range in indexed {

@@ -90,6 +90,17 @@ impl Status {
         all.insert(key, damage);
     }
 
+    pub(crate) fn has_damage(&self, of: PartitionId) -> bool {
+        !self.damage_of(of).is_empty()
+    }
+
+    /// Returns the checksums of the records objects that readers have found missing or damaged.
+    pub(crate) fn damaged_objects(&self, of: PartitionId) -> Vec<u64> {
+        let all = self.damage_of(of).into_iter().map(|(suspect, _)| suspect);
+        let objects = all.filter(|it| matches!(it, Suspect::Records(_)));
+        objects.map(|it| it.key()).collect()
+    }
+
     fn damage_of(&self, of: PartitionId) -> Vec<(Suspect, Option<Instant>)> {
         let all = self.damage.lock();
         let own = all.range((of, 0)..=(of, u64::MAX));

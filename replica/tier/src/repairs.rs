@@ -1,0 +1,94 @@
+//! Decides when a leader mends its tier: soon after damage has been found, and when
+//! `ottla backup repair` asks for it. A request and its result are kept only in memory, so the
+//! command asks again after an election.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use ottla_protocol::tiering::{RepairReply, RepairRequest, Repaired};
+use parking_lot::Mutex;
+
+use crate::leader::Leader;
+use crate::{PartitionId, Tier, TierError};
+
+/// The interval of the attempts to mend known damage, in rounds.
+const MEND_ROUNDS: u32 = 10;
+
+/// The last request for each partition that this broker has led.
+pub(crate) type Requests = Mutex<BTreeMap<PartitionId, (RepairRequest, RepairReply)>>;
+
+/// What a leader remembers between its attempts.
+#[derive(Default)]
+pub(crate) struct Mending {
+    /// Whether the last sweep has found a lost object or a gap.
+    pub(crate) has_loss: bool,
+    next: Option<Instant>,
+    tried: Option<u64>,
+}
+
+impl Tier {
+    /// Starts the repair of a partition's tier, or tells how far it is.
+    pub fn repair(&self, request: RepairRequest) -> RepairReply {
+        let of = (request.topic_id, request.partition);
+        let topic = self.partitions.topic_by_id(of.0);
+        let Some(partition) = topic.as_ref().and_then(|topic| topic.partition(of.1)) else {
+            return RepairReply::Unknown;
+        };
+        if !self.is_enabled() {
+            return RepairReply::Failed(crate::store::TURNED_OFF.to_owned());
+        }
+        if !partition.tier_view().is_some_and(|view| view.is_leader) {
+            return RepairReply::Unknown;
+        }
+        let mut requests = self.repairs.lock();
+        match requests.get(&of) {
+            Some((known, reply)) if known.token == request.token => reply.clone(),
+            _ if request.starts => {
+                requests.insert(of, (request, RepairReply::Running));
+                RepairReply::Running
+            }
+            _ => RepairReply::Unknown,
+        }
+    }
+
+    pub(crate) fn running_repair(&self, of: PartitionId) -> Option<RepairRequest> {
+        let requests = self.repairs.lock();
+        let (request, reply) = requests.get(&of)?;
+        (*reply == RepairReply::Running).then(|| request.clone())
+    }
+
+    /// Stores the result of a request, unless it has one.
+    pub(crate) fn end_repair(&self, request: &RepairRequest, result: RepairReply) {
+        let mut requests = self.repairs.lock();
+        if let Some((known, reply)) = requests.get_mut(&(request.topic_id, request.partition))
+            && known.token == request.token
+            && *reply == RepairReply::Running
+        {
+            *reply = result;
+        }
+    }
+
+    /// Returns true if the tier should be swept again, so that health learns of the result.
+    pub(crate) async fn mend_if_due(
+        &self,
+        of: PartitionId,
+        leader: &mut Leader<'_>,
+        mending: &mut Mending,
+    ) -> Result<bool, TierError> {
+        let now = self.clock.now();
+        let request = self.running_repair(of);
+        let is_damaged = mending.has_loss || self.status.has_damage(of);
+        let is_due = is_damaged && mending.next.is_none_or(|at| now >= at);
+        if !self.standing().may_write() || !is_due && request.is_none() {
+            return Ok(false);
+        }
+        mending.next = Some(now + self.config().tier.task_interval * MEND_ROUNDS);
+        let mut done = Box::pin(leader.mend(request.as_ref(), &mut mending.tried)).await?;
+        if let Some(request) = &request {
+            self.end_repair(request, RepairReply::Done(done));
+            return Ok(true);
+        }
+        done.lost.clear();
+        Ok(done != Repaired::default())
+    }
+}
