@@ -146,8 +146,7 @@ impl Operator {
         for topic in self.shared.scenario.topics_in(side) {
             logs.push(self.read_log(&mut cluster, side, &topic)?);
         }
-        let health_before = self.survey(&mut cluster, side)?;
-        let mut archives = self.read_archive(side, &health_before)?;
+        let mut archives = self.read_archive(side)?;
         let claim = self.verify_archive(side)?;
         let health = self.survey(&mut cluster, side)?;
         let mut missed = 0;

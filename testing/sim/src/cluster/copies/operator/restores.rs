@@ -14,7 +14,7 @@ use rand::seq::IndexedRandom as _;
 use super::Operator;
 use super::reads::fetch_all;
 use crate::cluster::copies::oracle::{
-    Archive, Backup, Claim, Content, CopyKind, Finding, Health, Reading, Side, Verdict,
+    Archive, Backup, Claim, Content, Finding, Reading, Side, Verdict,
 };
 use crate::cluster::copies::site::RESTORED;
 
@@ -113,9 +113,8 @@ impl Operator {
         Ok(())
     }
 
-    /// Returns all records that a cluster's archive can restore, for each of its topics. A topic
-    /// may lack backups only if `health` says that they have stopped.
-    pub(super) fn read_archive(&mut self, side: Side, health: &Health) -> Verdict<Vec<Reading>> {
+    /// Returns all records that a cluster's archive can restore, for each of its topics.
+    pub(super) fn read_archive(&mut self, side: Side) -> Verdict<Vec<Reading>> {
         let archive = Archive::Of(side);
         let catalog = self.catalog(archive)?;
         let stored_ms = catalog.times(0..=i64::MAX)?.collect::<Outcome<Vec<_>>>()?;
@@ -124,7 +123,7 @@ impl Operator {
         for topic in self.shared.scenario.topics_in(side) {
             let oracle = self.shared.oracle.lock();
             let times_ms = oracle.last_of_generations(side, topic.name, &stored_ms);
-            if times_ms.is_empty() && !oracle.has_stopped(health, CopyKind::Archive, topic.name) {
+            if times_ms.is_empty() {
                 let what = format!("{} has no backup in {side}", topic.name);
                 return Err(Finding::NotYet(what));
             }

@@ -381,19 +381,23 @@ fn an_old_tombstone_must_be_set_aside_only_with_an_older_record_of_its_key() {
 }
 
 #[test]
-fn a_copy_may_stop_after_an_unclean_event_if_health_names_it_and_the_log_keeps_its_records() {
+fn only_a_table_may_stop_after_an_unclean_event_if_health_names_it_and_the_log_has_its_records() {
     let (mut oracle, rows) = three_records();
     let archive = reading(Content::Archive, &rows[..1]);
+    let table = reading(Content::Table(TableKind::Log), &rows[..1]);
     let log = reading(Content::Log, &rows[1..]);
-    let health = health_with("archive_failing", &[]);
+    let health = health_with("tables_failing", &[]);
     assert_finds(oracle.check_health(&health), "still reports");
     oracle.events.unclean.insert((Side::East, PLACE.0.into()));
     assert_eq!(oracle.check_health(&health), Ok(()));
-    assert_eq!(oracle.check_complete(&archive, &log, &health), Ok(2));
+    assert_eq!(oracle.check_complete(&table, &log, &health), Ok(2));
     let silent = Health::new(Side::East, Vec::new());
-    assert_finds(oracle.check_complete(&archive, &log, &silent), "saying so");
+    assert_finds(oracle.check_complete(&table, &log, &silent), "saying so");
     let emptied = reading(Content::Log, &[]);
-    assert_finds(oracle.check_complete(&archive, &emptied, &health), "hold");
+    assert_finds(oracle.check_complete(&table, &emptied, &health), "hold");
+    let stopped = health_with("archive_failing", &[]);
+    assert_finds(oracle.check_health(&stopped), "still reports");
+    assert_finds(oracle.check_complete(&archive, &log, &stopped), "saying so");
     let claim = oracle.check_claim(CopyKind::Archive, &[archive], 2, Claim::Sound);
     assert_finds(claim, "verify says Sound");
 }
