@@ -75,7 +75,7 @@ impl Marker {
                     "{path} is missing: {CAUSES} ottla.archive.url was changed"
                 )),
                 hint: Some(
-                    "make the archive available again, or start a new one here with `ottla \
+                    "make the archive available again; only if it is lost for good, run `ottla \
                      cluster config --reset ottla.archive.id`"
                         .to_owned(),
                 ),

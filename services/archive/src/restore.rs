@@ -7,6 +7,7 @@
 pub mod branch;
 pub mod choice;
 mod copy;
+mod omissions;
 pub mod plan;
 mod schemas;
 pub mod source;
@@ -85,6 +86,8 @@ pub fn prepare(
     if cluster.metadata(Some(&[]), false)?.cluster_id.as_deref() != Some(catalog.cluster_id()) {
         plan.notes.extend(schemas::warning(catalog, &plan.topics)?);
     }
+    let omitted = omissions::tiers(catalog, &newest.topics, &plan, request)?;
+    plan.missing.extend(omitted);
     tiering::fit(cluster, &mut plan)?;
     plan.obstacles
         .extend(steps::create(cluster, &plan.topics, true)?);
