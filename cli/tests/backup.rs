@@ -179,7 +179,7 @@ fn a_wrong_place_is_refused_with_its_cause_and_left_as_it_is() {
         echo '{"format": 1, "cluster_id": "other"}' >a/ottla-archive.json
         says 4 'another cluster' create
         echo '{"format": 3}' >a/ottla-archive.json; says 1 'has format 3' verify
-        says 2 'neither a directory' ottla backup create gs://bucket
+        says 2 'neither a directory' ottla backup create ftp://bucket
         export AWS_ENDPOINT_URL=http://$HTTP
         for url in s3://key:hush@bucket 's3://bucket?secret_access_key=hush'; do
             says 2 E2040 ottla backup list "$url"; sed -n /hush/p said | is ''

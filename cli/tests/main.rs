@@ -7,6 +7,7 @@
 
 mod archived_state;
 mod backup;
+mod clouds;
 mod cluster;
 mod columns;
 mod completion;

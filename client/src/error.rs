@@ -166,7 +166,7 @@ impl From<StoreError> for Error {
             StoreErrorKind::Unavailable | StoreErrorKind::TimedOut | StoreErrorKind::Cancelled => {
                 (Reason::StoreFailed, ErrorKind::Unavailable)
             }
-            StoreErrorKind::Io => (Reason::StoreFailed, ErrorKind::Other),
+            StoreErrorKind::Io | StoreErrorKind::Refused => (Reason::StoreFailed, ErrorKind::Other),
             StoreErrorKind::MarkerMissing(MarkerKind::Archive) => {
                 (Reason::ArchiveMarkerMissing, ErrorKind::Conflict)
             }

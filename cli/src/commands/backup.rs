@@ -31,7 +31,8 @@ pub(crate) enum BackupCommand {
 
 #[derive(Debug, Args)]
 struct Location {
-    /// A directory or s3://BUCKET/PREFIX [default: the directory that the cluster archives to]
+    /// A directory, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX [default: the
+    /// directory that the cluster archives to]
     #[arg(env = "OTTLA_BACKUP", hide_env_values = true)]
     archive: Option<String>,
     /// A bucket option, such as endpoint=https://HOST or region=eu-west-1; may be repeated
@@ -91,7 +92,7 @@ fn of_cluster(client: &ClientArgs) -> Outcome<String> {
         let what = "no archive was specified, and the cluster reports no ottla.archive.url";
         return Err(Fault::new("E2040", Exit::Usage, what));
     }
-    if url.starts_with("s3:") {
+    if ottla_store::is_bucket(&url) {
         let what =
             format!("no archive was specified, and the cluster's archive is a bucket: {url:?}");
         return Err(Fault::new("E2040", Exit::Usage, what)

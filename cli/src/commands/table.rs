@@ -102,9 +102,11 @@ fn url_of(cluster: &mut Cluster) -> Outcome<String> {
     match url.transpose()?.unwrap_or_default() {
         url if url.is_empty() => Err(fault("the cluster reports no ottla.table.url".to_owned())
             .hint("set it on the brokers; if you may not read their configuration, use --url")),
-        url if url.starts_with("s3:") => Err(fault(format!("the tables are in a bucket: {url:?}"))
-            .why("your credentials are sent only to a bucket that you specify explicitly")
-            .hint("pass it with --url, or set OTTLA_TABLES")),
+        url if ottla_store::is_bucket(&url) => {
+            Err(fault(format!("the tables are in a bucket: {url:?}"))
+                .why("your credentials are sent only to a bucket that you specify explicitly")
+                .hint("pass it with --url, or set OTTLA_TABLES"))
+        }
         url => Ok(url),
     }
 }

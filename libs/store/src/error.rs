@@ -15,6 +15,9 @@ pub enum StoreErrorKind {
     Denied,
     /// A bucket cannot be reached, or has answered with an error.
     Unavailable,
+    /// A bucket accepts the credentials, but refuses the request until an operator changes
+    /// something, such as an object's storage class.
+    Refused,
     /// The file system of a directory has returned an error.
     Io,
     TimedOut,

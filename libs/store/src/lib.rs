@@ -1,5 +1,5 @@
-//! The object store of archives, remote tiers and tables: a directory, a prefix in an S3-compatible
-//! bucket, or a [`fake`] in memory.
+//! The object store of archives, remote tiers and tables: a directory, a prefix in a bucket of S3,
+//! Google Cloud Storage or Azure Blob Storage, or a [`fake`] in memory.
 //!
 //! An object is written atomically, and is durable when its write has succeeded. A request that has
 //! failed or timed out may still take effect later, and any request may take effect twice.
@@ -26,4 +26,4 @@ pub use backend::{Operation, Request, Response};
 pub use error::{StoreError, StoreErrorKind, StoreResult};
 pub use marker::{Marker, MarkerKind};
 pub use session::Threads;
-pub use store::{Call, Store};
+pub use store::{Call, Store, is_bucket};

@@ -10,13 +10,15 @@ use crate::pool::Pool;
 use crate::{Request, Store, StoreError, StoreErrorKind, StoreResult};
 
 mod bucket;
+mod clients;
 mod directory;
+mod failure;
 mod options;
 mod roles;
 
 use bucket::Bucket;
 use directory::{Access, Directory};
-use options::Options;
+use options::{Options, Service};
 
 #[derive(Clone)]
 enum Medium {
@@ -31,7 +33,7 @@ struct Real {
 
 impl Store {
     /// Opens a store without accessing it. `options` take precedence over options in the URL, which
-    /// take precedence over the `AWS_*` variables.
+    /// take precedence over environment variables.
     pub fn open(url: &str, options: &[(String, String)]) -> StoreResult<Store> {
         open(url, options, Access::Owner)
     }
@@ -44,21 +46,26 @@ impl Store {
 }
 
 fn open(url: &str, options: &[(String, String)], access: Access) -> StoreResult<Store> {
+    if let Some((scheme, rest)) = url.split_once("://")
+        && let Some(service) = Service::of_scheme(scheme)
+    {
+        let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let bucket = Arc::new(Bucket::open(service, path, query, options)?);
+        let timeout = bucket.call_timeout;
+        let url = format!("{scheme}://{path}");
+        return Ok(Store::new(&url, backend(Medium::Bucket(bucket)), timeout));
+    }
     match url.split_once("://") {
-        Some(("s3", rest)) => {
-            let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
-            let bucket = Arc::new(Bucket::open(path, query, options)?);
-            let timeout = bucket.call_timeout;
-            let url = format!("s3://{path}");
-            Ok(Store::new(&url, backend(Medium::Bucket(bucket)), timeout))
-        }
         Some(("file", path)) if path.starts_with('/') => open(path, options, access),
-        None if !url.is_empty() && !url.starts_with("s3:") => {
+        None if !url.is_empty() && !crate::is_bucket(url) => {
             let directory = Medium::Directory(Arc::new(Directory::new(url, access)));
             let timeout = Options::unchecked(options).timeout()?;
             Ok(Store::new(url, backend(directory), timeout))
         }
-        _ => Err(unusable("it is neither a directory nor s3://BUCKET/PREFIX")),
+        _ => Err(unusable(
+            "it is neither a directory nor s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or \
+             az://CONTAINER/PREFIX",
+        )),
     }
 }
 

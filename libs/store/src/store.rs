@@ -19,6 +19,12 @@ use crate::{Operation, Request, Response, StoreError, StoreResult, Threads};
 /// A call gets its timeout once more for each such amount that its backend announces.
 const BYTES_PER_TIMEOUT: u32 = 4 << 20;
 
+/// Returns whether a store's URL names a bucket and not a directory.
+pub fn is_bucket(url: &str) -> bool {
+    url.split_once(':')
+        .is_some_and(|(scheme, _)| ["s3", "gs", "az"].contains(&scheme))
+}
+
 /// A handle to a store. Its clones share one session.
 #[derive(Clone)]
 pub struct Store {

@@ -57,6 +57,12 @@ impl Tables {
             why: error.why.or_else(|| Some("it has no credentials".into())),
             ..error
         };
+        // A table's metadata has absolute URLs, and engines spell those of Azure differently.
+        if ottla_store::is_bucket(url) && !url.starts_with("s3:") {
+            return Err(Error::invalid_input(
+                "tables can be stored only in a directory or in s3://BUCKET/PREFIX".to_owned(),
+            ));
+        }
         let store = Store::open_readable_by_others(url, options).map_err(unusable)?;
         let location = match store.url() {
             url if url.starts_with("s3://") => url.to_owned(),

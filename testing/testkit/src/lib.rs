@@ -3,6 +3,7 @@
 //! Ottla crate.
 
 pub mod broker;
+pub mod clouds;
 pub mod dev;
 pub mod http;
 pub mod instructions;

@@ -78,6 +78,10 @@ pub const S3_SERVER: Need = Need {
     if_missing: "SeaweedFS is not installed (scripts/clients, with micromamba or weed)",
     is_met: || is_cached("seaweedfs/bin/weed"),
 };
+pub const AZURITE: Need = Need {
+    if_missing: "Azurite is not installed (scripts/clients, with npm)",
+    is_met: || is_installed("node") && is_cached("azurite/installed"),
+};
 pub const TABLE_READERS_PYTHON: Need = Need {
     if_missing: "pyiceberg and DuckDB are not installed (scripts/clients, with python3-venv)",
     is_met: || is_cached("clients/tables/python.installed"),

@@ -99,8 +99,9 @@ pub(super) const KEYS: &[Key] = &[
     text(
         "ottla.archive.url",
         "",
-        "Where topics are archived: s3://BUCKET/PREFIX, or a directory that all brokers share. \
-         Retention and compaction wait until records are archived. Empty disables archiving.",
+        "Where topics are archived: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, \
+         az://CONTAINER/PREFIX, or a directory that all brokers share. Retention and compaction \
+         wait until records are archived. Empty disables archiving.",
     )
     .sets(|c, v| c.archive.url = non_empty(v)),
 ];

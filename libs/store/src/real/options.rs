@@ -8,26 +8,83 @@ use std::time::Duration;
 use super::unusable;
 use crate::StoreResult;
 
-/// The known options, each with the environment variables that it falls back on.
-const KNOWN: [(&str, &[&str]); 11] = [
+#[derive(Clone, Copy)]
+pub(super) enum Service {
+    S3,
+    Google,
+    Azure,
+}
+
+/// An option, and the environment variables that it falls back on.
+type Known = (&'static str, &'static [&'static str]);
+
+const OF_S3: &[Known] = &[
     ("endpoint", &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]),
     ("region", &["AWS_REGION", "AWS_DEFAULT_REGION"]),
     ("access_key_id", &["AWS_ACCESS_KEY_ID"]),
     ("secret_access_key", &["AWS_SECRET_ACCESS_KEY"]),
     ("session_token", &["AWS_SESSION_TOKEN"]),
-    ("instance_credentials", &[]),
     ("server_side_encryption", &[]),
     ("sse_kms_key_id", &[]),
     ("virtual_hosted", &[]),
+];
+const OF_GOOGLE: &[Known] = &[
+    ("endpoint", &[]),
+    ("access_token", &["GOOGLE_OAUTH_ACCESS_TOKEN"]),
+];
+const OF_AZURE: &[Known] = &[
+    ("endpoint", &[]),
+    ("account", &["AZURE_STORAGE_ACCOUNT"]),
+    ("account_key", &["AZURE_STORAGE_KEY"]),
+    ("sas_token", &["AZURE_STORAGE_SAS_TOKEN"]),
+];
+const OF_ALL: &[Known] = &[
+    ("instance_credentials", &[]),
     ("timeout_ms", &[]),
     ("retries", &[]),
 ];
-const SECRET: [&str; 2] = ["secret_access_key", "session_token"];
+const SECRET: [&str; 5] = [
+    "secret_access_key",
+    "session_token",
+    "access_token",
+    "account_key",
+    "sas_token",
+];
+/// If the first option is given, the second one is not taken from the environment, where it would
+/// belong to other credentials.
+const HIDES: [(&str, &str); 2] = [
+    ("secret_access_key", "session_token"),
+    ("sas_token", "account_key"),
+];
+
+impl Service {
+    pub(super) fn of_scheme(scheme: &str) -> Option<Service> {
+        match scheme {
+            "s3" => Some(Service::S3),
+            "gs" => Some(Service::Google),
+            "az" => Some(Service::Azure),
+            _ => None,
+        }
+    }
+
+    fn options(self) -> Vec<Known> {
+        let own = match self {
+            Service::S3 => OF_S3,
+            Service::Google => OF_GOOGLE,
+            Service::Azure => OF_AZURE,
+        };
+        [own, OF_ALL].concat()
+    }
+}
 
 pub(super) struct Options(BTreeMap<String, String>);
 
 impl Options {
-    pub(super) fn gather(query: &str, given: &[(String, String)]) -> StoreResult<Options> {
+    pub(super) fn gather(
+        service: Service,
+        query: &str,
+        given: &[(String, String)],
+    ) -> StoreResult<Options> {
         let mut all = BTreeMap::new();
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, "true"));
@@ -40,18 +97,20 @@ impl Options {
             all.insert(name.to_owned(), value.into_owned());
         }
         all.extend(given.iter().cloned());
-        let names = KNOWN.map(|(name, _)| name);
+        let known = service.options();
+        let names = Vec::from_iter(known.iter().map(|(name, _)| *name));
         if let Some(name) = all.keys().find(|name| !names.contains(&name.as_str())) {
             let names = names.join(", ");
             return Err(unusable(format!(
                 "\"{name}\" is not one of the options {names}"
             )));
         }
-        // A session token in the environment is valid only with the access key in the environment.
-        if all.contains_key("secret_access_key") {
-            all.entry("session_token".to_owned()).or_default();
+        for (name, hidden) in HIDES {
+            if all.contains_key(name) {
+                all.entry(hidden.to_owned()).or_default();
+            }
         }
-        for (name, variables) in KNOWN {
+        for (name, variables) in known {
             let mut values = variables.iter().filter_map(|name| std::env::var(name).ok());
             if let Some(value) = values.find(|value| !value.is_empty()) {
                 all.entry(name.to_owned()).or_insert(value);
@@ -76,6 +135,10 @@ impl Options {
     pub(super) fn timeout(&self) -> StoreResult<Duration> {
         let timeout_ms = self.parsed("timeout_ms", 60_000_u32)?;
         Ok(Duration::from_millis(timeout_ms.into()))
+    }
+
+    pub(super) fn retries(&self) -> StoreResult<usize> {
+        self.parsed("retries", 6)
     }
 
     pub(super) fn text(&self, name: &str) -> Option<&str> {

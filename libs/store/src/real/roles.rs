@@ -1,9 +1,10 @@
-//! Credentials that the platform issues and renews: web identity and container credentials.
+//! Credentials that the platform issues and renews, such as a web identity, and files with keys.
 //!
 //! They are configured only through the environment variables that the platform sets. As options,
 //! they would let a URL send any file on this machine to any host.
 
 use object_store::aws::AmazonS3ConfigKey as Key;
+use object_store::azure::AzureConfigKey;
 
 type Variable = (&'static str, Key);
 
@@ -43,14 +44,41 @@ const KINDS: [(&[Variable], &[Variable]); 3] = [
 
 /// Returns the options of the first kind whose required variables are all set. With an incomplete
 /// set, the library would contact the EC2 instance metadata service.
-pub(super) fn of_environment() -> Option<Vec<(Key, String)>> {
-    let read = |(name, key): &Variable| {
-        let value = std::env::var(name).ok().filter(|value| !value.is_empty())?;
-        Some((*key, value))
-    };
-    KINDS.iter().find_map(|(needed, optional)| {
-        let mut all: Vec<_> = needed.iter().map(read).collect::<Option<_>>()?;
-        all.extend(optional.iter().filter_map(read));
-        Some(all)
-    })
+pub(super) fn of_aws() -> Option<Vec<(Key, String)>> {
+    KINDS
+        .iter()
+        .find_map(|(needed, optional)| read_all(needed, optional))
+}
+
+/// Returns the path of a file with a service account's key or a user's refresh token.
+pub(super) fn of_google() -> Option<String> {
+    read("GOOGLE_APPLICATION_CREDENTIALS")
+}
+
+/// Returns object_store's name for the kind of credentials, and their options.
+pub(super) fn of_azure() -> Option<(&'static str, Vec<(AzureConfigKey, String)>)> {
+    let client = ("AZURE_CLIENT_ID", AzureConfigKey::ClientId);
+    let tenant = ("AZURE_TENANT_ID", AzureConfigKey::AuthorityId);
+    let host = ("AZURE_AUTHORITY_HOST", AzureConfigKey::AuthorityHost);
+    let file = (
+        "AZURE_FEDERATED_TOKEN_FILE",
+        AzureConfigKey::FederatedTokenFile,
+    );
+    let secret = ("AZURE_CLIENT_SECRET", AzureConfigKey::ClientSecret);
+    [("workload_identity", file), ("client_secret", secret)]
+        .into_iter()
+        .find_map(|(kind, proof)| Some((kind, read_all(&[client, tenant, proof], &[host])?)))
+}
+
+fn read_all<K: Copy>(needed: &[(&str, K)], optional: &[(&str, K)]) -> Option<Vec<(K, String)>> {
+    let pair = |(name, key): &(&str, K)| Some((*key, read(name)?));
+    let mut all: Vec<_> = needed.iter().map(pair).collect::<Option<_>>()?;
+    all.extend(optional.iter().filter_map(pair));
+    Some(all)
+}
+
+fn read(variable: &str) -> Option<String> {
+    std::env::var(variable)
+        .ok()
+        .filter(|value| !value.is_empty())
 }
