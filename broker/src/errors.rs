@@ -172,7 +172,7 @@ error_codes! {
         // Tools expect this code when they send the request to the wrong broker.
         UnknownBroker => INVALID_REQUEST,
         EmptyGroupName | DuplicateResource | DuplicateKey => INVALID_REQUEST,
-        InternalMirror | MirroredTooOften => INVALID_CONFIG,
+        InternalMirror | MirroredTooOften | UnexpectedValue => INVALID_CONFIG,
     }
 
     AlterError {

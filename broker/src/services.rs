@@ -2,6 +2,7 @@
 //! constructor; unit tests and most simulations have none.
 
 pub mod links;
+pub mod owners;
 pub mod schemas;
 
 use std::sync::Arc;

@@ -21,6 +21,7 @@ pub mod group;
 pub mod health;
 mod login;
 pub mod mirror;
+pub mod owner;
 mod produce;
 pub mod producer;
 pub mod provider;

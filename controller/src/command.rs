@@ -322,6 +322,12 @@ pub enum ConfigChange {
     Replace(Vec<(Arc<str>, Arc<str>)>),
     /// Changes individual keys. Duplicate keys are rejected.
     Incremental(Vec<(Arc<str>, ConfigOp)>),
+    /// Sets one key, if it has the expected value.
+    Swap {
+        name: Arc<str>,
+        expected: Option<Arc<str>>,
+        value: Arc<str>,
+    },
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -625,6 +631,8 @@ pub enum AlterConfigsError {
     InternalMirror,
     #[error("a topic can become a mirror at most 255 times; copy it into a new topic")]
     MirroredTooOften,
+    #[error("the key no longer has the expected value")]
+    UnexpectedValue,
     #[error("a group name must not be empty")]
     EmptyGroupName,
     #[error("each resource must appear at most once")]

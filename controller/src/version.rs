@@ -11,7 +11,7 @@ use std::sync::Arc;
 use ottla_protocol::types::BrokerId;
 use serde::{Deserialize, Serialize};
 
-use crate::command::{Command, SecurityChange};
+use crate::command::{Command, ConfigChange, SecurityChange};
 use crate::image::MetadataImage;
 use crate::record::{MetadataRecord, SecurityRecord};
 
@@ -62,6 +62,8 @@ impl Level {
     /// From this level on, a follower that starts anew gets the leader epoch of the record before
     /// the log start offset.
     pub const INHERITED_EPOCHS: Level = Level(2);
+    /// From this level on, the archive and the store of the tables have an owner.
+    pub const OWNERS: Level = Level(2);
     /// The highest level that this release supports.
     pub const NEWEST: Level = Level(2);
 
@@ -131,7 +133,6 @@ impl Command {
             | Command::CreateTopics(_)
             | Command::DeleteTopics { .. }
             | Command::CreatePartitions { .. }
-            | Command::AlterConfigs { .. }
             | Command::AllocateProducerIds { .. }
             | Command::UpdateFeatures { .. } => Level::BASE,
             Command::ChangeNode { .. }
@@ -139,6 +140,13 @@ impl Command {
             | Command::UndeleteTopic { .. }
             | Command::PurgeTopic { .. } => Level::OPERATIONS,
             Command::AttachTopic(_) => Level::ATTACHED_TIERS,
+            Command::AlterConfigs { resources, .. } => {
+                let mut changes = resources.iter().map(|resource| &resource.change);
+                match changes.any(|change| matches!(change, ConfigChange::Swap { .. })) {
+                    true => Level::OWNERS,
+                    false => Level::BASE,
+                }
+            }
             Command::AlterTier(_) => Level::TIERS,
             Command::DeleteRecords { .. } => Level::DELETED_RECORDS,
             Command::ReportServices { .. } => Level::SERVICES,

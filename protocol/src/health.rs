@@ -199,6 +199,18 @@ kinds! {
         | "The archive has missed records of {count} partitions"
         "these records were removed before a backup had them, so no restore returns them; remove \
          the cause, then run `ottla cluster acknowledge-losses`";
+    STORE_NOT_OWNED "store_not_owned" Degraded
+        "The archive or the store of the tables belongs to another cluster, so nothing is written"
+        "if this cluster replaces the other one for good, run `ottla backup take-over`; otherwise \
+         give it a store of its own. Until then retention and compaction wait";
+    STORE_CONFLICT "store_conflict" Degraded
+        "A clone of this cluster has written to its store, so deletions and tables have stopped"
+        "stop the cluster that is the copy, then run `ottla backup take-over` on the one that \
+         stays, and never on the copy";
+    STORE_IGNORES_CONDITIONS "store_ignores_conditions" Remark
+        "The store does not enforce conditional writes, so a second writer may be noticed late"
+        "backups and tiers work, but tables are not safe there; never start a clone of this \
+         cluster with the same store";
     LINK_FAILING "link_failing" Degraded
         "A link fails or has stopped" | "Links fail or have stopped in {count} places"
         "remove the named cause; `ottla link status NAME` shows every partition";

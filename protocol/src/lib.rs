@@ -31,6 +31,7 @@ pub mod link;
 pub mod messages;
 pub mod metadata_view;
 pub mod mirror;
+pub mod owner;
 pub mod private_tags;
 pub mod produce_view;
 pub mod produce_writer;

@@ -96,6 +96,7 @@ fn describe(image: &MetadataImage, time_ms: i64) -> PastCluster {
     // Omit links, because their configuration contains passwords.
     let others = others.filter(|other| crate::services::links::link_name(other).is_none());
     let others = others.filter(|other| acknowledgement_name(other).is_none());
+    let others = others.filter(|other| crate::services::owners::store_name(other).is_none());
     let others = others.map(|other| resource(image, other));
     let resources = topics.chain(others).collect();
     PastCluster { time_ms, resources }

@@ -6,6 +6,7 @@ mod links;
 pub mod list_config_resources;
 pub(crate) mod loggers;
 mod losses;
+mod owners;
 pub(crate) mod resource;
 mod schemas_topic;
 pub(super) mod tiering;

@@ -12,6 +12,7 @@ mod create;
 mod list;
 mod prune;
 mod restore;
+mod take_over;
 mod verify;
 
 #[derive(Debug, Subcommand)]
@@ -27,6 +28,8 @@ pub(crate) enum BackupCommand {
     Restore(restore::RestoreArgs),
     /// Remove old backups and the objects that only they use; needs no cluster
     Prune(prune::PruneArgs),
+    /// Make this cluster the only owner of its archive and tables; any other cluster stops writing
+    TakeOver,
 }
 
 #[derive(Debug, Args)]
@@ -47,6 +50,7 @@ pub(crate) fn run(command: &BackupCommand, client: &ClientArgs) -> Outcome {
         BackupCommand::Verify(args) => verify::run(args, client),
         BackupCommand::Restore(args) => restore::run(args, client),
         BackupCommand::Prune(args) => prune::run(args, client),
+        BackupCommand::TakeOver => take_over::run(client),
     }
 }
 

@@ -103,6 +103,7 @@ reasons! {
     PartitionNotArchived = "E2062",
     TopicsNotArchived = "E2063",
     ArchiveMissedRecords = "E2064",
+    TakeOverFailed = "E2200",
     // Restores, and reads from an archive.
     NothingToRestore = "E2065",
     NoBackupAtTime = "E2066",

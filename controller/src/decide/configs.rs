@@ -69,6 +69,18 @@ fn target(
             }
             target
         }
+        ConfigChange::Swap {
+            name,
+            expected,
+            value,
+        } => {
+            if current.get(name) != expected.as_ref() {
+                return Err(AlterConfigsError::UnexpectedValue);
+            }
+            let mut target = current.clone();
+            target.insert(name.clone(), value.clone());
+            target
+        }
     };
     check_values(limits, &target)?;
     Ok(target)

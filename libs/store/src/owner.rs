@@ -4,6 +4,8 @@
 //! remembers its last record in its metadata, so it notices a record of any other cluster, also of
 //! an exact clone of itself.
 
+mod checker;
+mod ownership;
 mod record;
 
 use std::fmt;
@@ -12,6 +14,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+pub use checker::{Checker, Markers, Metadata};
+pub use ownership::{Dispute, Member, Ownership, Role};
 pub use record::{Cause, Claim, Record, read};
 
 /// One line of writers. The first owner, and an archive without owner records, have branch 0.

@@ -11,12 +11,16 @@ use ottla_config::memory::Budget;
 use ottla_controller::Service;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use ottla_service::{Board, pick_owner};
-use ottla_store::Store;
+use ottla_store::{MarkerKind, Store};
 
 use crate::local_broker::LocalBroker;
 
 pub(crate) fn start(store: Store, board: &Board, local: &Arc<LocalBroker>) -> Archiver {
     Archiver::start(store, board, BrokerHost(Arc::clone(local)))
+}
+
+pub(crate) fn view(local: &Arc<LocalBroker>) -> Option<View> {
+    BrokerHost(Arc::clone(local)).view()
 }
 
 struct BrokerHost(Arc<LocalBroker>);
@@ -73,7 +77,7 @@ impl Host for BrokerHost {
             cluster_id: Arc::clone(&image.cluster_id),
             manifest_writer: pick_owner([], &able)?.0,
             archive_id: archive.id.clone(),
-            standing: ottla_store::owner::Standing::Unowned,
+            standing: crate::standing::standing(&self.0, MarkerKind::Archive),
             has_tier,
             interval: archive.interval,
             keep: archive.keep,

@@ -6,6 +6,8 @@
 mod archive;
 mod links;
 mod local_broker;
+mod owner;
+mod standing;
 mod stores;
 mod tables;
 
@@ -18,6 +20,8 @@ use ottla_broker::broker::Broker;
 use ottla_broker::services::Services;
 use ottla_config::Config;
 use ottla_config::memory::Budget;
+use ottla_service::JobHandle;
+use ottla_store::MarkerKind;
 use ottla_table::service::Service;
 
 use links::LinkService;
@@ -44,6 +48,8 @@ pub struct Copies {
     links: Arc<LinkService>,
     archiver: Option<Archiver>,
     tables: Option<Service>,
+    /// The jobs that check who owns each store.
+    owners: Vec<JobHandle>,
 }
 
 impl Copies {
@@ -56,6 +62,7 @@ impl Copies {
             schemas: setup.schemas,
             archiver: None,
             tables: None,
+            owners: Vec::new(),
         }
     }
 
@@ -63,10 +70,12 @@ impl Copies {
     pub fn services(&self) -> Services {
         let cache_bytes = self.local.config.memory.bytes_for(Budget::ARCHIVE_READS);
         let store = self.stores.archive.clone();
+        let local = Arc::clone(&self.local);
+        let standing = Arc::new(move || standing::standing(&local, MarkerKind::Archive));
         Services {
             schema_registry: None,
             archive: store.map(|store| Arc::new(ServedArchive::new(store, cache_bytes)) as _),
-            tier_store: self.stores.tier(),
+            tier_store: self.stores.tier(standing),
             links: Some(Arc::clone(&self.links) as _),
         }
     }
@@ -78,11 +87,15 @@ impl Copies {
             return;
         }
         if let Some(store) = self.stores.archive.take() {
+            let job = owner::start(&store, MarkerKind::Archive, &self.local, &broker.copies);
+            self.owners.push(job);
             self.archiver = Some(archive::start(store, &broker.copies, &self.local));
         }
         if let Some(tables) = self.stores.tables.take() {
             let catalog = self.stores.catalog.take();
             let board = &broker.copies;
+            let job = owner::start(tables.store(), MarkerKind::Tables, &self.local, board);
+            self.owners.push(job);
             let service = tables::start(&tables, catalog, &self.schemas, &self.local, board);
             self.tables = Some(service);
         }

@@ -17,6 +17,8 @@ pub(crate) struct LocalBroker {
     /// A weak reference, so that a thread blocked on a store does not keep a stopped broker's files
     /// open.
     broker: OnceLock<Weak<Broker>>,
+    /// A random number by which the metadata tells this process from earlier ones and from clones.
+    pub(crate) run: OnceLock<u64>,
 }
 
 impl LocalBroker {
@@ -25,6 +27,7 @@ impl LocalBroker {
             config,
             address,
             broker: OnceLock::new(),
+            run: OnceLock::new(),
         }
     }
 

@@ -6,6 +6,7 @@ use ottla_client::error::Error;
 use ottla_config::Config;
 use ottla_protocol::types::TopicId;
 use ottla_store::Store;
+use ottla_store::owner::StandingSource;
 use ottla_table::Tables;
 use ottla_table::catalog::Catalog;
 use ottla_tier::store::{Answer, TierStore};
@@ -34,12 +35,12 @@ impl Stores {
         })
     }
 
-    pub(crate) fn tier(&self) -> Option<TierStore> {
+    pub(crate) fn tier(&self, standing: StandingSource) -> Option<TierStore> {
         let store = self.archive.clone()?;
         Some(TierStore {
             store,
             has_backup,
-            standing: std::sync::Arc::new(Default::default),
+            standing,
         })
     }
 }

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use ottla_broker::broker::Broker;
 use ottla_client::cluster::Cluster;
@@ -23,6 +24,8 @@ use ottla_replica::assignments::topic_config;
 use ottla_rows::{Schemas, TopicSchemas};
 use ottla_schema::Schema;
 use ottla_service::{Board, pick_owner};
+use ottla_store::MarkerKind;
+use ottla_store::owner::Standing;
 use ottla_table::catalog::Catalog;
 use ottla_table::service::{Host, Service, Topic};
 use ottla_table::{Definition, Tables};
@@ -120,6 +123,19 @@ fn topics_of(broker: &Broker, image: &MetadataImage) -> Vec<Topic> {
     topics
 }
 
+/// Returns the shortest commit interval of the cluster's tables, if it has any.
+pub(crate) fn shortest_interval(broker: &Broker, image: &MetadataImage) -> Option<Duration> {
+    let intervals = image.topics.iter().filter_map(|topic| {
+        let resource = ConfigResource::Topic(Arc::clone(&topic.name));
+        if !image.configs.of(&resource).contains_key(TABLE_KEY) {
+            return None;
+        }
+        let table = topic_config(&broker.config, image, &topic.name).table;
+        table.kind.is_some().then_some(table.commit_interval)
+    });
+    intervals.min()
+}
+
 struct BrokerHost {
     local: Arc<LocalBroker>,
     schemas: SchemaSource,
@@ -177,6 +193,10 @@ impl Host for BrokerHost {
             // No marker has this name, so a thread that outlives its broker trusts no store.
             None => Some("stopped".to_owned()),
         }
+    }
+
+    fn standing(&self) -> Standing {
+        crate::standing::standing(&self.local, MarkerKind::Tables)
     }
 
     fn scratch(&self) -> PathBuf {

@@ -3,11 +3,16 @@
 use ottla_client::cluster::Cluster;
 use ottla_client::configuration::{self, Resource};
 use ottla_client::error::Outcome;
-use ottla_store::Marker;
+use ottla_store::{Marker, Store};
 
 use crate::store::Tables;
 
 impl Tables {
+    /// Returns the store, which also has the owner records.
+    pub fn store(&self) -> &Store {
+        &self.store
+    }
+
     /// Creates the directory and the marker, and sets `ottla.table.id`.
     pub(crate) fn mark(&self, id: &str, cluster: &mut Cluster) -> Outcome {
         self.store.prepare()?;

@@ -30,6 +30,7 @@ use ottla_rows::Schemas;
 use ottla_service::{
     Board, Context, CopyKind, Failure, FailureKind, Job, JobHandle, Lane, Next, Reporter,
 };
+use ottla_store::owner::Standing;
 use parking_lot::Mutex;
 
 use crate::catalog::Catalog;
@@ -55,6 +56,8 @@ pub trait Host: Send + Sync + 'static {
     fn log_starts(&self, topic: TopicId) -> Vec<Option<i64>>;
     /// Returns the value of `ottla.table.id`.
     fn marker(&self) -> Option<String>;
+    /// Returns what this broker may do with the store.
+    fn standing(&self) -> Standing;
     /// Returns a folder for temporary files.
     fn scratch(&self) -> PathBuf;
     /// Allows retention and compaction to remove the records below these offsets, in logs that
@@ -148,6 +151,12 @@ impl Shared {
 
     fn reporter(&self, duty: &'static str, topic: &str) -> Reporter {
         self.board.reporter(CopyKind::Table, duty, topic)
+    }
+
+    /// A table has one line of commits, so it pauses while two clusters claim the store.
+    fn is_paused(&self) -> bool {
+        let standing = self.host.standing();
+        !standing.may_write() || standing.has_conflict()
     }
 
     /// Takes a version as the table's newest, and releases its records. The marker is checked

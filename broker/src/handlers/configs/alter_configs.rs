@@ -27,7 +27,7 @@ use crate::errors::Failure;
 use crate::handlers::configs::links;
 use crate::handlers::configs::loggers::{self, LoggerChange};
 use crate::handlers::configs::resource::Resource;
-use crate::handlers::configs::{losses, schemas_topic, tiering};
+use crate::handlers::configs::{losses, owners, schemas_topic, tiering};
 use crate::handlers::wire::{ItemResults, code_and_message, failure_of, owned, result_for};
 use crate::observe::telemetry::subscription_name;
 use crate::request::context::RequestContext;
@@ -133,6 +133,10 @@ fn incremental_change(
             let message = "losses can be acknowledged only with AlterConfigs";
             return Err(Failure::invalid_request(message));
         }
+        Resource::Owner(name) => {
+            let image = configs.metadata.image();
+            return owners::change(&image, &name, changes).map(Wanted::Replicated);
+        }
         Resource::Loggers => return loggers::changes(changes).map(Wanted::Loggers),
     };
     let mut wanted = Vec::with_capacity(changes.len());
@@ -236,6 +240,7 @@ fn replacement(
             let image = configs.metadata.image();
             return losses::replace(&image, &name, wanted).map(Wanted::Replicated);
         }
+        Resource::Owner(_) => return Err(owners::refusal()),
         Resource::Loggers => {
             let message = "log levels can be changed only with IncrementalAlterConfigs";
             return Err(Failure::invalid_request(message));

@@ -9,6 +9,7 @@ use crate::handlers::wire::owned;
 use crate::observe::copies::acknowledgements::acknowledgement_name;
 use crate::observe::telemetry;
 use crate::services::links::link_name;
+use crate::services::owners::store_name;
 
 /// Kafka's config resource types.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -45,6 +46,8 @@ pub(super) enum Resource {
     Link(String),
     /// The acknowledged losses of one copy of a partition.
     Losses(String),
+    /// The ownership of the archive, or of the store of the tables.
+    Owner(String),
 }
 
 impl Resource {
@@ -55,6 +58,9 @@ impl Resource {
         }
         if number == ottla_protocol::health::losses::RESOURCE_TYPE {
             return Ok(Resource::Losses(name.to_owned()));
+        }
+        if number == ottla_protocol::owner::RESOURCE_TYPE {
+            return Ok(Resource::Owner(name.to_owned()));
         }
         let Some(kind) = ResourceType::from_wire(number) else {
             return invalid(format!("unknown config resource type {number}"));
@@ -100,6 +106,7 @@ pub(super) fn is_reserved(group: &ConfigResource) -> bool {
         telemetry::subscription_name(group),
         link_name(group),
         acknowledgement_name(group),
+        store_name(group),
     ];
     names.iter().any(Option::is_some)
 }

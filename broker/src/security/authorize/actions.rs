@@ -179,6 +179,7 @@ pub(super) fn config<'a>(
         Some(ResourceType::ClientMetrics) => "metrics subscription",
         None if resource_type == ottla_protocol::link::RESOURCE_TYPE => "link",
         None if resource_type == losses::RESOURCE_TYPE => "acknowledged losses",
+        None if resource_type == ottla_protocol::owner::RESOURCE_TYPE => "the owner of",
         None => "unknown resource",
     };
     let name = if name.is_empty() {

@@ -50,6 +50,7 @@ fn lacking(
         Some(ResourceType::Topic) => (topic, name),
         Some(ResourceType::Group) => (group, name),
         None if resource_type == ottla_protocol::link::RESOURCE_TYPE => (link, CLUSTER),
+        None if resource_type == ottla_protocol::owner::RESOURCE_TYPE => (link, CLUSTER),
         _ => (cluster, CLUSTER),
     };
     (!requester.may_do(right, name, action)).then_some(right)

@@ -28,6 +28,13 @@ pub struct Record {
     pub writers: Vec<(Branch, u64)>,
 }
 
+impl Record {
+    pub(super) fn token_of(&self, branch: Branch) -> Option<u64> {
+        let writer = self.writers.iter().find(|(of, _)| *of == branch);
+        writer.map(|(_, token)| *token)
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
     pub branch: Branch,
@@ -56,26 +63,26 @@ pub(super) fn folder(kind: MarkerKind) -> &'static str {
     }
 }
 
-pub(super) fn path(kind: MarkerKind, sequence: u64) -> String {
-    format!("{}/{sequence:020}.json", folder(kind))
+fn name(sequence: u64) -> String {
+    format!("{sequence:020}.json")
+}
+
+pub(super) fn path(folder: &str, sequence: u64) -> String {
+    format!("{folder}/{}", name(sequence))
 }
 
 /// Returns the sequence numbers of the store's records, in ascending order.
-pub(super) fn sequences(store: &Store, kind: MarkerKind) -> StoreResult<Vec<u64>> {
-    let names = store.list(folder(kind), None)?;
+pub(super) fn sequences(store: &Store, folder: &str, after: Option<u64>) -> StoreResult<Vec<u64>> {
+    let names = store.list(folder, after.map(name).as_deref())?;
     let stems = names.iter().filter_map(|name| name.strip_suffix(".json"));
     let stems = stems.filter(|stem| stem.len() == 20);
     Ok(stems.filter_map(|stem| stem.parse().ok()).collect())
 }
 
 /// Returns the newest of these records that is intact.
-pub(super) fn newest(
-    store: &Store,
-    kind: MarkerKind,
-    sequences: &[u64],
-) -> StoreResult<Option<Record>> {
-    for sequence in sequences.iter().rev().take(READ_RECORDS_MAX) {
-        let bytes = store.get(&path(kind, *sequence), SIZE_BYTES_MAX)?;
+pub(super) fn newest(store: &Store, folder: &str, of: &[u64]) -> StoreResult<Option<Record>> {
+    for sequence in of.iter().rev().take(READ_RECORDS_MAX) {
+        let bytes = store.get(&path(folder, *sequence), SIZE_BYTES_MAX)?;
         let record = serde_json::from_slice::<Record>(&bytes.unwrap_or_default()).ok();
         if let Some(record) = record.filter(|record| record.sequence == *sequence) {
             return Ok(Some(record));
@@ -84,7 +91,8 @@ pub(super) fn newest(
     Ok(None)
 }
 
-/// Returns the newest owner record, or `None` if the store has no owner.
+/// Returns the newest owner record of an archive, or `None` if it has no owner. The records of
+/// tables are in a folder for each cluster id, which only that cluster reads.
 pub fn read(store: &Store, kind: MarkerKind) -> StoreResult<Option<Record>> {
-    newest(store, kind, &sequences(store, kind)?)
+    newest(store, folder(kind), &sequences(store, folder(kind), None)?)
 }

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use super::publishing::Publisher;
 use super::status::Status;
-use super::{Shared, Topic, failure};
+use super::{POLL_INTERVAL, Shared, Topic, failure};
 use crate::committer::Committer;
 use crate::losses::{cluster_at, had_log_table};
 use crate::table::Source;
@@ -77,7 +77,7 @@ impl Committing {
             if last.replace((done, total)) != Some((done, total)) {
                 self.status.lock().progressed_at = now();
             }
-            !context.is_stopped()
+            !context.is_stopped() && !shared.is_paused()
         };
         let committed = committer.commit(
             &mut Source {
@@ -99,6 +99,9 @@ impl Committing {
         let committer = self.committer.insert(committer);
         committed?;
         self.status.lock().is_checked = true;
+        if !shared.host.standing().may_delete() {
+            return Ok(());
+        }
         let Some(publisher) = &self.publisher else {
             return committer.sweep(topic.retention, None);
         };
@@ -111,6 +114,9 @@ impl Committing {
 
 impl Job for Committing {
     fn step(&mut self, context: &Context) -> Result<Next, Failure> {
+        if self.shared.is_paused() {
+            return Ok(Next::Idle(POLL_INTERVAL));
+        }
         let began = now();
         let mut status = self.status.lock();
         status.progressed_at = began;

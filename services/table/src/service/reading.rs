@@ -8,7 +8,7 @@ use ottla_service::{Context, Failure, Job, JobHandle, Next};
 use parking_lot::Mutex;
 
 use super::status::Status;
-use super::{Shared, Topic, failure};
+use super::{POLL_INTERVAL, Shared, Topic, failure};
 use crate::store::TableStore;
 
 pub(super) struct Reading {
@@ -51,6 +51,10 @@ impl Reading {
 
 impl Job for Reading {
     fn step(&mut self, _: &Context) -> Result<Next, Failure> {
+        // The commits of another cluster must not release the records of this one.
+        if self.shared.is_paused() {
+            return Ok(Next::Idle(POLL_INTERVAL));
+        }
         let began = now();
         if let Err(error) = self.read() {
             self.status.lock().note_failure(&error, now());

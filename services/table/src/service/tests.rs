@@ -76,6 +76,10 @@ impl Host for Hanging {
         Some(MARKER.to_owned())
     }
 
+    fn standing(&self) -> ottla_store::owner::Standing {
+        ottla_store::owner::Standing::Unowned
+    }
+
     fn scratch(&self) -> PathBuf {
         unreachable!("no commit gets a connection")
     }

@@ -1,0 +1,88 @@
+//! Asks a cluster whether it owns its stores, and makes it take one over.
+
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages as api;
+use ottla_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use ottla_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use ottla_protocol::owner::{ARCHIVE, OWNERSHIP, RESOURCE_TYPE, TABLES, TAKE_OVER};
+use ottla_store::MarkerKind;
+use ottla_store::owner::{Ownership, Role};
+
+use crate::cluster::{Cluster, accepted, str_bytes};
+use crate::error::{Error, ErrorKind, Outcome, Reason};
+use crate::retry::Backoff;
+
+/// Returns the name by which requests and the metadata know a store.
+pub fn store_name(kind: MarkerKind) -> &'static str {
+    match kind {
+        MarkerKind::Archive => ARCHIVE,
+        MarkerKind::Tables => TABLES,
+    }
+}
+
+/// Returns `None` if the cluster does not use such a store, or is below feature level 2.
+pub fn ownership(cluster: &mut Cluster, kind: MarkerKind) -> Outcome<Option<Ownership>> {
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(RESOURCE_TYPE)
+        .with_resource_name(str_bytes(store_name(kind)))
+        .with_configuration_keys(None);
+    let request = api::DescribeConfigsRequest::default().with_resources(vec![resource]);
+    let result = cluster.any(|_| request)?.results.into_iter().next();
+    // An earlier release does not know the resource type.
+    let Some(result) = result.filter(|it| it.error_code != ErrorCode::INVALID_REQUEST.0) else {
+        return Ok(None);
+    };
+    let doing = "asking for the owner of a store";
+    accepted(doing, result.error_code, result.error_message)?;
+    let row = result
+        .configs
+        .iter()
+        .find(|it| it.name.as_str() == OWNERSHIP);
+    let text = row.and_then(|row| row.value.as_deref());
+    Ok(text.map(Ownership::decode))
+}
+
+/// Makes the cluster the only owner of a store. Returns its ownership, and whether it had to take
+/// the store over.
+pub fn take_over(cluster: &mut Cluster, kind: MarkerKind) -> Outcome<(Ownership, bool)> {
+    let mut backoff = Backoff::within(cluster.timeout());
+    let mut requested = None;
+    loop {
+        let state = ownership(cluster, kind)?.unwrap_or_default();
+        if state.role == Role::Writer && state.dispute().is_none() {
+            return Ok((state, requested.is_some()));
+        }
+        if state.dispute().is_some() && requested != Some(state.disputes) {
+            request(cluster, kind, state.disputes)?;
+            requested = Some(state.disputes);
+        }
+        if !backoff.wait() {
+            let what = format!("the brokers have not taken over the {}", store_name(kind));
+            let why = match requested {
+                Some(_) => "they have the request, and carry it out when they can write there",
+                None => "they have not reached the store, or the cluster is below feature level 2",
+            };
+            let error = Error::new(Reason::TakeOverFailed, ErrorKind::Unavailable, what);
+            return Err(error
+                .why(why)
+                .hint("`ottla cluster health` shows the cause"));
+        }
+    }
+}
+
+fn request(cluster: &mut Cluster, kind: MarkerKind, dispute: u32) -> Outcome {
+    // The default operation sets the key.
+    let config = AlterableConfig::default()
+        .with_name(str_bytes(TAKE_OVER))
+        .with_value(Some(str_bytes(&dispute.to_string())));
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(RESOURCE_TYPE)
+        .with_resource_name(str_bytes(store_name(kind)))
+        .with_configs(vec![config]);
+    let request = api::IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+    let doing = format!("taking over the {}", store_name(kind));
+    let mut results = cluster.any(|_| request)?.responses.into_iter();
+    results.try_for_each(|one| accepted(&doing, one.error_code, one.error_message))
+}

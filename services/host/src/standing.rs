@@ -1,0 +1,35 @@
+//! The standing of this broker's copies with a store. It follows from the metadata alone, so it is
+//! current also while the store hangs.
+
+use std::sync::Arc;
+
+use ottla_broker::services::owners::resource;
+use ottla_client::owner::store_name;
+use ottla_controller::MetadataImage;
+use ottla_controller::version::Level;
+use ottla_protocol::owner::OWNERSHIP;
+use ottla_store::MarkerKind;
+use ottla_store::owner::{Ownership, Standing};
+
+use crate::local_broker::LocalBroker;
+
+/// Returns what this broker may do with a store.
+pub(crate) fn standing(local: &LocalBroker, kind: MarkerKind) -> Standing {
+    let Some(broker) = local.get() else {
+        return Standing::Unknown;
+    };
+    let image = broker.metadata.image();
+    if Level::of(&image) < Level::OWNERS {
+        return Standing::Unowned;
+    }
+    let state = Ownership::decode(&stored(&image, kind, OWNERSHIP).unwrap_or_default());
+    match local.run.get() {
+        Some(run) => state.standing(broker.node_id.0, *run, broker.clock.wall_ms()),
+        None => Standing::Unknown,
+    }
+}
+
+pub(crate) fn stored(image: &MetadataImage, kind: MarkerKind, key: &str) -> Option<Arc<str>> {
+    let keys = image.configs.of(&resource(store_name(kind)));
+    keys.get(key).cloned()
+}
