@@ -1,5 +1,5 @@
 //! The branches of an archive. Each has its own backups and its own generations of objects, so no
-//! reader or writer can mix the records of two clusters. Only the folders of the objects are shared.
+//! reader or writer can mix the records of two clusters. They share only the objects' folders.
 
 use std::collections::BTreeSet;
 
