@@ -48,6 +48,7 @@ mod tables;
 mod three_brokers;
 mod tier;
 mod tier_backup;
+mod tier_forks;
 mod tier_observe;
 mod tier_outcomes;
 mod tier_readers;

@@ -126,12 +126,15 @@ impl<'a> Leader<'a> {
     /// topic are known to be those of a tier.
     pub(crate) async fn create_index(&mut self) -> Result<(), TierError> {
         self.check_mark().await?;
-        let mut generation = 0;
+        let own = self.generations()?;
+        let mut generation = own.start;
         loop {
             let cursor = Name::behind(generation, i64::MAX);
             let later = self.tier.list(&folder(self.of), Some((&cursor, 1))).await?;
             match later.first().and_then(|name| Name::parse(name)) {
-                Some(name) if name.generation > generation => generation = name.generation,
+                Some(name) if (generation + 1..own.end).contains(&name.generation) => {
+                    generation = name.generation;
+                }
                 _ => break,
             }
         }
@@ -156,9 +159,10 @@ impl<'a> Leader<'a> {
 
     async fn edit(&mut self) -> Result<Edit, TierError> {
         self.check_mark().await?;
-        let root = self.tier.root(self.of, &self.state).await?;
+        let mut root = Root::clone(&*self.tier.root(self.of, &self.state).await?);
+        self.enter_branch(&mut root)?;
         Ok(Edit {
-            root: Root::clone(&root),
+            root,
             garbage: Vec::new(),
         })
     }

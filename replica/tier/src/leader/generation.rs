@@ -4,11 +4,16 @@
 //! objects whose offsets it has itself. Both are right only if all objects of a generation have the
 //! same records. If the log differs from the objects of a backup, because it was truncated or
 //! compacted since, the tier therefore begins a new generation and leaves the old one as it is.
+//!
+//! The leader writes only the generations of its cluster's branch, and ignores all others.
+
+use std::ops::Range;
 
 use ottla_protocol::continuity::{self, Continuity, Evidence, Position, compare_headers};
 use ottla_protocol::types::Offset;
 use ottla_storage::archive::{Kind, Name, decode_layout, folder, last_batch};
 use ottla_storage::log::AppendTimeMetadata;
+use ottla_store::owner::Branch;
 
 use super::Leader;
 use crate::TierError;
@@ -25,6 +30,23 @@ pub(super) struct Others {
 }
 
 impl Leader<'_> {
+    /// Returns the generations of this cluster's branch. Fails if the cluster may not write.
+    pub(super) fn generations(&self) -> Result<Range<u32>, TierError> {
+        let branch = self.tier.standing().branch();
+        let branch = branch.ok_or_else(|| TierError::superseded("this cluster may not write"))?;
+        Ok(branch.generations())
+    }
+
+    /// Moves a root to this cluster's branch. Its entries stay in their generations.
+    pub(super) fn enter_branch(&self, root: &mut Root) -> Result<(), TierError> {
+        let own = self.generations()?;
+        if !own.contains(&root.generation) {
+            root.generation = own.start;
+            root.complete_from = root.complete_from.max(root.end);
+        }
+        Ok(())
+    }
+
     /// Sets the root's generation for the records from `from` on, and lists its other objects.
     pub(super) async fn choose_generation(
         &mut self,
@@ -37,7 +59,11 @@ impl Leader<'_> {
             let texts = self.tier.list(&folder(self.of), after).await?;
             // The listing may have objects with records that were appended meanwhile.
             self.refresh()?;
-            let names = Vec::from_iter(texts.iter().filter_map(|text| Name::parse(text)));
+            let mut names = Vec::from_iter(texts.iter().filter_map(|text| Name::parse(text)));
+            let count = names.len();
+            let branch = Branch::of_generation(root.generation);
+            names.retain(|name| Branch::of_generation(name.generation) == branch);
+            let is_cut = texts.len() == PAGE_NAMES && names.len() == count;
             let is_marked =
                 |it: &ObjectName| names.iter().any(|note| note.kind == Kind::Damaged(it.seal));
             let objects = names.iter().cloned().filter_map(ObjectName::new);
@@ -55,7 +81,7 @@ impl Leader<'_> {
                     "the log differs from its backups, so the archive gets a new copy of it"
                 );
             } else {
-                let last = names.last().filter(|_| texts.len() == PAGE_NAMES);
+                let last = names.last().filter(|_| is_cut);
                 let listed_to = Offset(last.map_or(i64::MAX, |name| name.offsets.end));
                 return Ok(Others { objects, listed_to });
             }

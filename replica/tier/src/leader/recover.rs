@@ -10,6 +10,7 @@ use ottla_storage::archive::{IndexName, index_folder};
 
 use super::Leader;
 use crate::TierError;
+use crate::index::Root;
 
 impl Leader<'_> {
     /// Gives the log the tier's end and the markers of the tier's transactions, if it lacks them.
@@ -58,22 +59,50 @@ impl Leader<'_> {
     }
 
     /// Commits the newest index in the store if it is newer than the one in the metadata. That is
-    /// the case after a recovery of the metadata quorum, which loses the last commits.
+    /// the case after a recovery of the metadata quorum, which loses the last commits. The indexes
+    /// of a clone are newer too, so each one must be shown to be this log's.
     pub(crate) async fn adopt_newest_index(&mut self) -> Result<(), TierError> {
         self.check_mark().await?;
+        // Only released segments prove that the metadata has lost a commit.
+        if self.tier.standing().has_conflict() && !Leader::is_ahead_of_metadata(&self.view) {
+            return Ok(());
+        }
         let names = self.tier.list(&index_folder(self.of), None).await?;
         let roots = names.iter().filter_map(|name| IndexName::parse(name));
         let newer = roots.filter(|name| name.is_root && name.version > self.state.index.version);
-        let Some(name) = newer.max_by_key(|name| name.version) else {
-            return Ok(());
-        };
-        let mut state = (*self.state).clone();
-        state.index.root = Some(name.to_string().into());
-        let root = self.tier.root(self.of, &state).await?;
+        for name in Vec::from_iter(newer).into_iter().rev() {
+            let mut state = (*self.state).clone();
+            state.index.root = Some(name.to_string().into());
+            let root = self.tier.root(self.of, &state).await?;
+            if self.is_own(&root).await? {
+                return self.adopt_index(name, &root).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether an index that the metadata does not name was written from this log.
+    async fn is_own(&self, root: &Root) -> Result<bool, TierError> {
+        if self.generations()?.contains(&root.generation) {
+            return Ok(true);
+        }
+        let end = Offset(root.end).min(self.view.marks.log_end_offset);
+        match self.tier.compare_before(self.partition, root, end).await {
+            Ok(Comparison::Same) => Ok(true),
+            // The log has released exactly the records of this index.
+            Ok(Comparison::NotCompared) => {
+                Ok(Leader::is_ahead_of_metadata(&self.view) && end <= self.view.local_start)
+            }
+            Ok(Comparison::Different) | Err(TierError::Damaged(_)) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn adopt_index(&mut self, name: IndexName, root: &Root) -> Result<(), TierError> {
         if root.end < self.view.local_start.0 {
             return Ok(());
         }
-        let mut index = self.summary(name, &root).await?;
+        let mut index = self.summary(name, root).await?;
         index.swept_to = index.swept_to.max(index.end);
         let partition = self.partition;
         tracing::warn!(?partition, %name, "the store has a newer index than the metadata");

@@ -3,6 +3,7 @@
 use ottla_client::configuration::{self, Resource};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_storage::archive::{RECORDS_FOLDER, TIER_FOLDER};
+use ottla_store::owner::Branch;
 use ottla_store::{Marker, Store};
 use serde::{Deserialize, Serialize};
 
@@ -39,13 +40,13 @@ pub(super) struct BackupMarker {
 
 impl BackupMarker {
     pub(super) fn read(catalog: &Catalog) -> Outcome<BackupMarker> {
-        let bytes = catalog.store.get(BACKUP_MARKER, SIZE_BYTES_MAX)?;
+        let bytes = catalog.store.get(&catalog.own_path(BACKUP_MARKER), SIZE_BYTES_MAX)?;
         Ok(serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default())
     }
 
-    fn write(&self, store: &Store) -> Outcome {
+    fn write(&self, store: &Store, path: &str) -> Outcome {
         let bytes = serde_json::to_vec(self).expect("numbers and ids always serialize to JSON");
-        Ok(store.put(BACKUP_MARKER, vec![bytes.into()])?)
+        Ok(store.put(path, vec![bytes.into()])?)
     }
 }
 
@@ -63,12 +64,18 @@ impl ArchiveLocation {
         })
     }
 
+    /// The owner record in the store does not tell a broker its branch: its own metadata does.
+    pub(super) fn on_branch(mut self, branch: Branch) -> ArchiveLocation {
+        self.catalog = self.catalog.on_branch(branch);
+        self
+    }
+
     pub(super) fn check(&self) -> Outcome {
         Ok(Marker::archive(&self.id).check(&self.catalog.store)?)
     }
 
     pub(super) fn announce(&self, backup_marker: &BackupMarker) -> Outcome {
-        backup_marker.write(&self.catalog.store)
+        backup_marker.write(&self.catalog.store, &self.catalog.own_path(BACKUP_MARKER))
     }
 }
 
@@ -131,7 +138,7 @@ fn open_or_create(store: &Store, view: &View) -> Outcome<Catalog> {
         return Err(error.hint("a new archive needs an empty directory or prefix"));
     }
     // The marker that may be here describes the lost archive.
-    BackupMarker::default().write(store)?;
+    BackupMarker::default().write(store, BACKUP_MARKER)?;
     Catalog::write_identity(store, &view.cluster_id)?;
     open()
 }

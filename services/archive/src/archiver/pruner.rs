@@ -64,7 +64,11 @@ impl Pruner {
         let Some(id) = &view.archive_id else {
             return Ok(());
         };
+        let Some(branch) = view.standing.branch() else {
+            return Ok(());
+        };
         let location = ArchiveLocation::open(&self.shared.store, &view.cluster_id, id)?;
+        let location = location.on_branch(branch);
         let keep_ms = i64::try_from(keep.as_millis()).unwrap_or(i64::MAX);
         let from_ms = wall_ms().saturating_sub(keep_ms).max(0);
         let report = match prune(&location.catalog, from_ms, false) {

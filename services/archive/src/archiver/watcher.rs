@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use ottla_client::error::Outcome;
 use ottla_service::{Context, CopyKind, Failure, Job, JobHandle, Next, Reporter};
+use ottla_store::Marker;
+use ottla_store::owner::{Branch, Standing};
 
 use super::coverage::Coverage;
 use super::location::{ArchiveLocation, BackupMarker, Initializer};
@@ -28,6 +30,8 @@ pub(super) struct Watcher {
 /// What this broker has read from the archive that the cluster metadata names.
 struct ArchiveState {
     archive_id: Option<String>,
+    /// The last branch in which the cluster could write. Only its backups release records.
+    branch: Option<Branch>,
     /// The verified location. `None` after a failure.
     location: Option<Arc<ArchiveLocation>>,
     backup: Manifest,
@@ -58,7 +62,17 @@ impl Watcher {
             known.initializer.step(&self.shared, view)?;
             return Ok(Next::Idle(self.poll_interval));
         };
-        let location = known.read(&self.shared, view, id)?;
+        let Some(branch) = view.standing.branch() else {
+            // The newest backup may be that of another cluster.
+            *self.shared.request.lock() = None;
+            *self.shared.checks.newest.lock() = None;
+            Marker::archive(id).check(&self.shared.store)?;
+            if view.standing == Standing::Stranger {
+                self.first_check = None;
+            }
+            return Ok(Next::Succeeded(self.poll_interval));
+        };
+        let location = known.read(&self.shared, view, id, branch)?;
         if let Some(first_check) = self.first_check.take() {
             known.report(view);
             drop(first_check);
@@ -100,12 +114,16 @@ impl Job for Watcher {
             return Ok(Next::Idle(POLL_INTERVAL_MIN));
         };
         self.poll_interval = view.poll_interval();
-        if self.known.archive_id.is_some() && self.known.archive_id != view.archive_id {
+        let branch = view.standing.branch().or(self.known.branch);
+        if self.known.archive_id.is_some() && self.known.archive_id != view.archive_id
+            || self.known.branch.is_some() && self.known.branch != branch
+        {
             self.shared.host.release(&[]);
             *self.shared.request.lock() = None;
             self.known = ArchiveState::new(&self.shared);
         }
         self.known.archive_id.clone_from(&view.archive_id);
+        self.known.branch = branch;
         if !view.is_manifest_writer() {
             self.known.manifest_writer = None;
         }
@@ -128,6 +146,7 @@ impl ArchiveState {
     fn new(shared: &Shared) -> ArchiveState {
         ArchiveState {
             archive_id: None,
+            branch: None,
             location: None,
             backup: Manifest::default(),
             marker: BackupMarker::default(),
@@ -138,11 +157,14 @@ impl ArchiveState {
         }
     }
 
-    fn read(&mut self, shared: &Shared, view: &View, id: &str) -> Outcome<Arc<ArchiveLocation>> {
+    fn read(&mut self, shared: &Shared, view: &View, id: &str, branch: Branch) -> Outcome<Arc<ArchiveLocation>> {
         let is_new = self.location.is_none();
         let location = match self.location.take() {
             Some(location) => location.check().map(|()| location)?,
-            None => Arc::new(ArchiveLocation::open(&shared.store, &view.cluster_id, id)?),
+            None => {
+                let location = ArchiveLocation::open(&shared.store, &view.cluster_id, id)?;
+                Arc::new(location.on_branch(branch))
+            }
         };
         self.marker = BackupMarker::read(&location.catalog)?;
         if is_new || self.marker.backup_ms > self.backup.time_ms {

@@ -7,6 +7,7 @@ use std::ops::Range;
 use ottla_client::error::{Outcome, Reason};
 use ottla_protocol::types::TopicId;
 use ottla_storage::archive::{IndexName, TIER_FOLDER, checksum, index_folder};
+use ottla_store::owner::Branch;
 use serde::Deserialize;
 
 use super::{LISTINGS_MAX, Verdict, judge};
@@ -17,6 +18,7 @@ use crate::format::Name;
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Index {
+    generation: u32,
     pages: Vec<Named>,
     #[serde(alias = "recent")]
     entries: Vec<Named>,
@@ -88,9 +90,38 @@ fn newest_roots(catalog: &Catalog, of: (TopicId, i32)) -> Outcome<Vec<IndexName>
     let texts = catalog.store.list(&index_folder(of), None)?;
     let mut roots = Vec::from_iter(texts.iter().filter_map(|text| IndexName::parse(text)));
     roots.retain(|name| name.is_root);
+    if !catalog.claims().is_empty() {
+        roots = of_latest_branch(catalog, of, roots)?;
+    }
     let newest = roots.iter().map(|name| name.version).max();
     roots.retain(|name| Some(name.version) == newest);
     Ok(roots)
+}
+
+/// Returns the roots of the latest branch on the way to the writer's. The other side of a conflict
+/// may have left roots of higher versions, which no log uses.
+fn of_latest_branch(
+    catalog: &Catalog,
+    of: (TopicId, i32),
+    roots: Vec<IndexName>,
+) -> Outcome<Vec<IndexName>> {
+    let owner = catalog.owner().filter(|_| !catalog.has_writer());
+    let writer = catalog.on_branch(owner.map_or(catalog.branch(), |record| record.owner));
+    let mut line = BTreeSet::from_iter(writer.ancestry().iter().map(|claim| claim.branch));
+    line.insert(Branch::FIRST);
+    let mut by_branch: BTreeMap<Branch, Vec<IndexName>> = BTreeMap::new();
+    let mut unread = Vec::new();
+    for root in roots {
+        let mut lacks = Vec::new();
+        let branch = Branch::of_generation(read_index(catalog, of, &root, &mut lacks)?.generation);
+        if !lacks.is_empty() {
+            unread.push(root);
+        } else if line.contains(&branch) {
+            by_branch.entry(branch).or_default().push(root);
+        }
+    }
+    unread.extend(by_branch.into_values().next_back().unwrap_or_default());
+    Ok(unread)
 }
 
 fn lacks_of(
