@@ -90,7 +90,9 @@ fn local_records_that_differ_from_the_tier_in_the_same_epoch_go_to_the_quarantin
     // A root is written only when the one before it has been committed.
     let count_uploads = || {
         let roots = files(archive.path(), "root");
-        let texts = roots.iter().filter_map(|it| std::fs::read_to_string(it).ok());
+        let texts = roots
+            .iter()
+            .filter_map(|it| std::fs::read_to_string(it).ok());
         texts.filter(|text| text.contains(".records")).count()
     };
     for uploads in [1, 2] {
@@ -105,7 +107,10 @@ fn local_records_that_differ_from_the_tier_in_the_same_epoch_go_to_the_quarantin
     let broker = Broker::start(settings)?;
     release(&broker, 400)?;
     let kept = files(&broker.settings().data().join("quarantine"), "log");
-    ensure!(!kept.is_empty() && std::fs::read(&kept[0])? == bytes, "{kept:?}");
+    ensure!(
+        !kept.is_empty() && std::fs::read(&kept[0])? == bytes,
+        "{kept:?}"
+    );
     let health = ottla(broker.bootstrap(), "cluster health")?.all();
     ensure!(health.contains("records_quarantined"), "{health}");
     Ok(())

@@ -40,7 +40,9 @@ pub(super) struct BackupMarker {
 
 impl BackupMarker {
     pub(super) fn read(catalog: &Catalog) -> Outcome<BackupMarker> {
-        let bytes = catalog.store.get(&catalog.own_path(BACKUP_MARKER), SIZE_BYTES_MAX)?;
+        let bytes = catalog
+            .store
+            .get(&catalog.own_path(BACKUP_MARKER), SIZE_BYTES_MAX)?;
         Ok(serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default())
     }
 

@@ -157,7 +157,13 @@ impl ArchiveState {
         }
     }
 
-    fn read(&mut self, shared: &Shared, view: &View, id: &str, branch: Branch) -> Outcome<Arc<ArchiveLocation>> {
+    fn read(
+        &mut self,
+        shared: &Shared,
+        view: &View,
+        id: &str,
+        branch: Branch,
+    ) -> Outcome<Arc<ArchiveLocation>> {
         let is_new = self.location.is_none();
         let location = match self.location.take() {
             Some(location) => location.check().map(|()| location)?,
