@@ -108,6 +108,8 @@ impl Source {
         let settings = self.broker.stop()?;
         std::fs::remove_dir_all(settings.data())?;
         std::fs::rename(copy.path().join("data"), settings.data())?;
+        // The snapshot's metadata is old too, so the later owner records would be a rival's.
+        std::fs::remove_dir_all(self.archive.path().join("owner"))?;
         let broker = Broker::start(settings)?;
         Ok(Source { broker, ..self })
     }

@@ -111,6 +111,19 @@ impl Catalog {
         claims
     }
 
+    /// Returns whether the last backups of the claim's parent are those of the claim's cluster. A
+    /// side of a conflict that has not claimed a branch of its own has stayed in the parent.
+    pub(crate) fn continues_parent(&self, claim: &Claim) -> bool {
+        let is_other_side = |it: &Claim| {
+            (it.parent, it.cause) == (claim.parent, Cause::Conflict) && it.branch != claim.branch
+        };
+        match claim.cause {
+            Cause::Conflict => self.claims().iter().any(is_other_side),
+            Cause::TakeOver => false,
+            Cause::Return => true,
+        }
+    }
+
     /// Says how this branch began, and whether it is the owner's.
     pub fn origin(&self) -> String {
         let claim = self.claims().iter().find(|it| it.branch == self.branch);

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_protocol::types::TopicId;
 use ottla_storage::archive::{IndexName, RECORDS_FOLDER, checksum, index_folder};
-use ottla_store::owner::{Branch, Cause};
+use ottla_store::owner::Branch;
 
 use super::{Report, shows_gone};
 use crate::catalog::{Catalog, Pruned, folder};
@@ -49,7 +49,7 @@ fn is_replaced(earlier: &Catalog, owner: &Catalog, from_ms: i64) -> Outcome<bool
     let since = ancestry.iter().position(|it| it.parent == earlier.branch());
     let mut is_same_cluster = since.is_some();
     for claim in &ancestry[since.unwrap_or(0)..] {
-        is_same_cluster &= claim.cause != Cause::TakeOver;
+        is_same_cluster &= owner.continues_parent(claim);
         let later = owner.on_branch(claim.branch).last_intact(from_ms)?;
         if later.settings.is_whole && later.time_ms > last.time_ms {
             let continues = is_same_cluster && has_topics_of(&later, &last);

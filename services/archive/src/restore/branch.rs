@@ -43,7 +43,11 @@ pub fn choose(
     if all.len() > 1 || catalog.has_conflict() {
         all = catalog.branches_with_backups()?;
     }
-    if all.is_empty() || all.len() == 1 && !catalog.has_conflict() {
+    let had_conflict = catalog
+        .claims()
+        .iter()
+        .any(|it| it.cause == Cause::Conflict);
+    if all.is_empty() || all.len() == 1 && !had_conflict && !catalog.has_conflict() {
         return Ok(all.pop().unwrap_or_else(|| catalog.clone()));
     }
     let topics = cluster.metadata(None, false)?.topics;
@@ -97,6 +101,8 @@ fn follow_owner<'a>(
     let mut chosen = line_of(Branch::FIRST);
     let mut is_lost = false;
     let mut is_in_doubt = false;
+    // The last backup before a conflict may be that of the other side.
+    let mut is_disputed = false;
     for claim in catalog.ancestry() {
         if chosen.is_some_and(|line| line.is_named_by(traces, request)) {
             break;
@@ -110,6 +116,7 @@ fn follow_owner<'a>(
             });
         }
         let Some(next) = line_of(claim.branch) else {
+            is_disputed |= claim.cause == Cause::Conflict && !is_lost;
             continue;
         };
         let mut has_replaced = !is_lost && !is_in_doubt;
@@ -120,7 +127,8 @@ fn follow_owner<'a>(
         let is_later = |time_ms: i64| lines_end(lines, claim.branch) < time_ms;
         let has_nothing = chosen.is_some_and(|line| line.wanted(request).next().is_none());
         if has_replaced {
-            (chosen, is_lost, is_in_doubt) = (Some(next), false, false);
+            chosen = Some(next);
+            (is_lost, is_in_doubt, is_disputed) = (false, false, false);
         } else if request.time_ms.is_some_and(is_later) || has_nothing && !request.is_whole() {
             (chosen, is_lost) = (Some(next), false);
         } else {
@@ -128,7 +136,7 @@ fn follow_owner<'a>(
         }
     }
     let is_named = chosen.is_some_and(|line| line.is_named_by(traces, request));
-    Ok(chosen.filter(|_| !is_in_doubt || is_named))
+    Ok(chosen.filter(|_| is_named || !(is_in_doubt || is_disputed)))
 }
 
 /// Returns the time of the last backup of the branches before `branch`.

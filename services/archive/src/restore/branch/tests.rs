@@ -259,3 +259,14 @@ fn the_winner_of_a_conflict_prunes_its_own_past_except_what_a_tier_lists() {
     assert_eq!(archive.prune(1_000), [1]);
     assert_eq!(archive.objects(1).len(), 1);
 }
+
+#[test]
+fn the_backups_of_a_rival_that_never_noticed_the_conflict_are_neither_assumed_nor_pruned() {
+    let mut archive = Archive::new();
+    archive.record.owner = archive.claim(0, Cause::Conflict);
+    archive.write_record();
+    assert_eq!(archive.chosen(None, &[1]), None);
+    archive.back_up(1, 200, &[("events", 1)]);
+    assert_eq!(archive.chosen(None, &[1]), Some(1));
+    assert_eq!(archive.prune(1_000), [0, 1]);
+}
