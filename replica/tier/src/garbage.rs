@@ -77,6 +77,9 @@ impl Tier {
 
     pub(crate) async fn delete_all(&self, paths: &[String]) -> Result<(), TierError> {
         for paths in paths.chunks(PARALLEL) {
+            if !self.standing().may_delete() {
+                return Err(TierError::superseded("this cluster may not delete now"));
+            }
             for call in Vec::from_iter(paths.iter().map(|path| self.delete(path))) {
                 call.result().await?;
                 self.status.counters.deleted_objects.fetch_add(1, Relaxed);

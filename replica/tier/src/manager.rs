@@ -13,6 +13,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_replica::partition::{Partition, TierView};
 use ottla_replica::task::{Executor, Notifier, Task};
 use ottla_service::{CopyKind, Reporter, pick_owner};
+use ottla_store::owner::Standing;
 
 use crate::deleted_topics::Sightings;
 use crate::first_check::FirstCheck;
@@ -140,7 +141,8 @@ impl ManagerTask {
         let able = self.tier.metadata.image().able_brokers(Service::Tier);
         let is_owner = pick_owner([], &able) == Some(self.tier.node_id);
         // A store that has not been initialized has no tiers.
-        if !is_owner || self.tier.config().archive.id.is_none() {
+        let is_initialized = self.tier.config().archive.id.is_some();
+        if !is_owner || !is_initialized || !self.tier.standing().may_delete() {
             return self.cleaning.clear();
         }
         let is_wanted = is_due(self.next_cleaning, now);
@@ -280,11 +282,13 @@ impl Tier {
             false => self.follow(partition, view, upkeep).await,
         };
         self.review_damage(partition).await;
-        if upkeep.trash.is_due(self.clock.now()) {
+        let is_trash_due =
+            |trash: &Trash| trash.is_due(self.clock.now()) && self.standing().may_delete();
+        if is_trash_due(&upkeep.trash) {
             let is_archived = self.hold.is_archived(&partition.topic);
             self.empty_trash(of, &mut upkeep.trash, is_archived).await?;
         }
-        Ok(led? || upkeep.trash.is_due(self.clock.now()))
+        Ok(led? || is_trash_due(&upkeep.trash))
     }
 
     async fn follow(
@@ -313,6 +317,9 @@ impl Tier {
         view: TierView,
         upkeep: &mut Upkeep,
     ) -> Result<bool, TierError> {
+        if !self.standing().may_write() && !Leader::must_drop(&view) {
+            return self.wait_for_standing(partition, view, upkeep).await;
+        }
         let timeout = self.config().tier.request_timeout;
         let epoch = Some(view.marks.leader_epoch);
         let is_new = std::mem::replace(&mut upkeep.led_in, epoch) != epoch;
@@ -332,6 +339,25 @@ impl Tier {
         }
         upkeep.trash = trash;
         result
+    }
+
+    /// Does the work of a leader that may not write: it changes only the metadata.
+    async fn wait_for_standing(
+        &self,
+        partition: &Arc<Partition>,
+        view: TierView,
+        upkeep: &mut Upkeep,
+    ) -> Result<bool, TierError> {
+        let copies = view.config.tiering.copies();
+        if !view.is_behind && Leader::has_new_start(&view) {
+            let mut leader = Leader::new(self, partition, view, &mut upkeep.trash);
+            leader.commit_start().await?;
+        }
+        // The cause may be a store that is down, which the tier reports too.
+        if copies && self.standing() == Standing::Unknown {
+            self.check_mark().await?;
+        }
+        Ok(false)
     }
 
     async fn lead_steps(

@@ -106,9 +106,13 @@ impl Tier {
     }
 
     pub(crate) fn put(&self, path: &str, chunks: Vec<Bytes>) -> Call<'_, ()> {
-        self.request(format!("write {path}"), |store| {
-            store.start_put(path, chunks)
-        })
+        let what = format!("write {path}");
+        // A step may have begun before the cluster noticed a rival.
+        if !self.standing().may_write() {
+            let refusal = Err("this cluster may not write to the archive now".to_owned());
+            return self.call(what, Box::pin(std::future::ready(refusal)));
+        }
+        self.request(what, |store| store.start_put(path, chunks))
     }
 
     pub(crate) fn delete(&self, path: &str) -> Call<'_, ()> {

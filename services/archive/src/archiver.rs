@@ -31,6 +31,7 @@ use parking_lot::Mutex;
 use crate::format::Topic;
 use checker::{Checker, Checks};
 pub(crate) use coverage::facts_for_command;
+pub use location::prepare_location;
 use pruner::Pruner;
 use share::{CopyJob, CopyRequest};
 use watcher::Watcher;

@@ -3,7 +3,7 @@
 use ottla_client::configuration::{self, Resource};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_storage::archive::{RECORDS_FOLDER, TIER_FOLDER};
-use ottla_store::owner::Branch;
+use ottla_store::owner::{Branch, Markers};
 use ottla_store::{Marker, Store};
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +14,14 @@ use crate::format::SIZE_BYTES_MAX;
 
 const BACKUP_MARKER: &str = "keeper/bulletin.json";
 /// The folders in which brokers write.
-const FOLDERS: [&str; 4] = ["keeper", "manifests", RECORDS_FOLDER, TIER_FOLDER];
+const FOLDERS: [&str; 5] = [
+    "keeper",
+    "manifests",
+    OWNER_FOLDER,
+    RECORDS_FOLDER,
+    TIER_FOLDER,
+];
+const OWNER_FOLDER: &str = "owner";
 /// The most names that the path of such a folder has, as in `topics/ID/PARTITION`.
 const FOLDER_DEPTH_MAX: usize = 3;
 /// How many polls a broker waits for the manifest writer to initialize the archive before it
@@ -92,6 +99,10 @@ pub(super) struct Initializer {
 
 impl Initializer {
     pub(super) fn step(&mut self, shared: &Shared, view: &View) -> Outcome {
+        // The owner's job reports why the cluster may not write.
+        if !view.standing.may_write() {
+            return Ok(());
+        }
         if view.is_manifest_writer() {
             return self.write_mark_file(shared, view);
         }
@@ -125,6 +136,17 @@ impl Initializer {
     }
 }
 
+/// Prepares the location for the first owner record of a cluster that has no marker, and returns
+/// whether another cluster has left its marker there.
+pub fn prepare_location(store: &Store, view: &View) -> Outcome<Markers> {
+    open_or_create(store, view)?;
+    let names = store.list("keeper", None)?;
+    Ok(match names.iter().any(|name| name.starts_with("mark-")) {
+        true => Markers::Foreign,
+        false => Markers::None,
+    })
+}
+
 /// Writes that are under way when a mount is lost may end in the empty directory below it. What
 /// they leave there does not keep a new archive from starting.
 fn open_or_create(store: &Store, view: &View) -> Outcome<Catalog> {
@@ -145,11 +167,15 @@ fn open_or_create(store: &Store, view: &View) -> Outcome<Catalog> {
     open()
 }
 
-/// Accepts empty folders, the backup marker, and objects of this cluster's partitions, around which
-/// the copier fills the gaps. A manifest, an index or a mark file may be part of a damaged archive.
+/// Accepts empty folders, the backup marker, owner records, and objects of this cluster's
+/// partitions, around which the copier fills the gaps. A manifest, an index or a mark file may be
+/// part of a damaged archive.
 fn are_leftovers(store: &Store, view: &View, paths: &[String]) -> Outcome<bool> {
     for path in paths {
-        if path == BACKUP_MARKER || view.partitions.iter().any(|it| folder(it.id()) == *path) {
+        if path == BACKUP_MARKER
+            || path == OWNER_FOLDER
+            || view.partitions.iter().any(|it| folder(it.id()) == *path)
+        {
             continue;
         }
         if path.split('/').count() > FOLDER_DEPTH_MAX || store.get(path, 1)?.is_some() {

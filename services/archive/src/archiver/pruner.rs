@@ -28,6 +28,7 @@ impl Job for Pruner {
         };
         let period = |keep: Duration| view.interval.max(keep / PRUNES_PER_RETENTION_PERIOD);
         if let Some(keep) = view.keep.filter(|_| view.is_manifest_writer())
+            && view.standing.may_delete()
             && self.last.is_none_or(|at| elapsed(at) >= period(keep))
         {
             let began = now();
