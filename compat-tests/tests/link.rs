@@ -11,6 +11,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::cluster::Cluster;
 use ottla_compat_tests::rust_client as client;
+use ottla_compat_tests::tier::{releases, with_tier};
 use ottla_compat_tests::wire::{Raw, header};
 use ottla_compat_tests::workers;
 use ottla_testkit::broker::{Broker, Settings, ottla_binary};
@@ -395,6 +396,7 @@ fn after_a_failover_the_old_source_follows_and_sets_aside_what_only_it_has() -> 
     ottla(a, "produce torn only here")?;
     soon_says(b, "link list -o ndjson", r#""lag":2"#)?;
     let settings = old.kill()?;
+    soon_says(b, "link list -o ndjson", r#""lag":null"#)?;
     refused(
         b,
         &format!("link create dead --from {a} --topics x"),
@@ -887,8 +889,7 @@ fn the_way_back_is_open_after_retention_and_a_copy_keeps_its_own_past() -> Resul
     soon_says(b, "consume u -e", "4")?;
     assert_eq!(values(b, "u")?, "1 2 4");
     soon_says(b, "link status east", "removed offsets 2 to 2")?;
-    // A new link compares that part with the source's batch, and does not know yet which of the
-    // copy's settings are its own.
+    // A new link compares that part with the source's batch.
     ottla(
         b,
         &format!("link delete east; link create east --from {a} --topics t|u"),
@@ -1168,7 +1169,7 @@ fn the_tables_and_the_archive_of_a_copy_report_what_its_link_has_missed() -> Res
 }
 
 #[test]
-fn a_gap_passes_through_a_second_link_and_a_failback() -> Result<()> {
+fn a_gap_passes_through_a_second_link_but_not_through_a_failback() -> Result<()> {
     let (source, copy) = (Broker::start_ours(quick)?, Broker::start_ours(quick)?);
     let third = Broker::start_ours(quick)?;
     let (a, b, c) = (source.bootstrap(), copy.bootstrap(), third.bootstrap());
@@ -1194,15 +1195,16 @@ fn a_gap_passes_through_a_second_link_and_a_failback() -> Result<()> {
     assert_eq!(gaps(c, "next")?, ["kept 1..2", "torn 1..2"]);
     soon_has_problems(c, &["missed_records"])?;
 
-    // Only the topic that is set aside gets those offsets from the promoted one.
+    // The old source has had those offsets, so it has missed nothing.
     ottla(b, "link promote l; produce kept 4; produce torn 4")?;
     ottla(a, "produce torn stranded")?;
     let back = format!("link create back --from {b} --topics kept|torn --set-aside");
     ottla(a, &back)?;
     soon_says(a, "consume kept -e", "3\n4")?;
-    soon_says(a, "consume torn -e", "1\n3\n4")?;
-    assert_eq!(gaps(a, "back")?, ["torn 1..2"]);
-    soon_says(a, "cluster health -o json", "link_missed_records")
+    soon_says(a, "consume torn -e", "3\n4")?;
+    assert_eq!(values(a, "torn")?, "3 4");
+    assert!(gaps(a, "back")?.is_empty());
+    soon_has_problems(a, &[]).map(drop)
 }
 
 #[test]
@@ -1420,6 +1422,68 @@ fn a_transaction_that_commits_after_the_promotion_is_set_aside_whole() -> Result
     )?;
     assert_eq!(values(a, "set-aside-1.t")?, "open");
     Ok(())
+}
+
+#[test]
+fn a_failback_truncates_the_tier_and_keeps_older_records_and_settings() -> Result<()> {
+    let (store, data) = (tempfile::tempdir()?, tempfile::tempdir()?);
+    let settings = with_tier(quick(Settings::new(data.path())?), store.path().display());
+    let (old, new) = (Broker::start(settings.clone())?, Broker::start_ours(quick)?);
+    let (a, b) = (&old.bootstrap().to_owned(), new.bootstrap());
+    ottla(a, "topic create t -p 1; produce t old; produce t shared")?;
+    ottla(b, &format!("link create out --from {a} --topics t"))?;
+    soon_equal(a, b, "t")?;
+    ottla(b, "link promote out; topic trim t --before 1 --yes")?;
+    ottla(
+        b,
+        "topic config t --set retention.ms=987654321; produce t newer",
+    )?;
+    // One object has the shared records and the diverging ones.
+    ottla(a, "produce t late later; consume t --group g -n 4")?;
+    let tiered = "--set remote.storage.enable=true --set local.retention.ms=100";
+    ottla(a, &format!("topic config t {tiered}"))?;
+    releases(&settings, "t-0", 4)?;
+
+    let back = format!("link create back --from {b} --topics t");
+    ottla(a, &format!("{back} --set-aside"))?;
+    soon_says(a, "consume t -e", "newer")?;
+    assert_eq!(values(a, "set-aside-1.t")?, "late later");
+    soon_at(a, "g", "t", 2)?;
+    ottla(a, &format!("link delete back; {back}; link promote back"))?;
+    assert!(gaps(a, "back")?.is_empty());
+    assert!(!ottla(a, "topic config t -o json")?.contains("987654321"));
+    releases(&settings, "t-0", 3)?;
+    let old = Broker::start(old.kill()?)?;
+    assert_eq!(values(old.bootstrap(), "t")?, "old shared newer");
+    Ok(())
+}
+
+#[test]
+fn a_copy_is_tiered_like_its_source_and_keeps_a_key_that_equals_the_sources() -> Result<()> {
+    let stores = [tempfile::tempdir()?, tempfile::tempdir()?];
+    let source = Broker::start_ours(|it| with_tier(quick(it), stores[0].path().display()))?;
+    let data = tempfile::tempdir()?;
+    let settings = with_tier(
+        quick(Settings::new(data.path())?),
+        stores[1].path().display(),
+    );
+    let copy = Broker::start(settings.clone())?;
+    let (a, b) = (source.bootstrap(), copy.bootstrap());
+    let keys = "-c remote.storage.enable=true -c local.retention.ms=100 -c retention.ms=-1";
+    ottla(a, &format!("topic create t -p 1 {keys}; produce t 1"))?;
+    ottla(b, &format!("link create l --from {a} --topics t"))?;
+    releases(&settings, "t-0", 1)?;
+    ottla(b, "topic config t --set retention.ms=-1")?;
+    ottla(
+        a,
+        "topic config t --set retention.ms=123456789 --set segment.ms=987654321",
+    )?;
+    soon_says(b, "topic config t", "987654321")?;
+    assert!(!ottla(b, "topic config t")?.contains("123456789"));
+    ottla(a, "topic trim t --before 1 --yes; produce t 2")?;
+    soon_says(b, "consume t -e", "1\n2")?;
+    ottla(b, "topic config t --reset retention.ms")?;
+    soon_says(b, "topic config t", "123456789")
 }
 
 #[test]

@@ -15,6 +15,7 @@ mod deletions;
 mod disks;
 mod features;
 mod leader_election;
+mod links;
 mod longest_log;
 mod mirrors;
 mod nodes;

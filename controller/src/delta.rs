@@ -124,7 +124,12 @@ impl MetadataDelta {
             } => {
                 self.tiers_changed.insert((*topic_id, *partition));
             }
-            MetadataRecord::DeletedRecords {
+            MetadataRecord::Truncation {
+                topic_id,
+                partition,
+                ..
+            }
+            | MetadataRecord::DeletedRecords {
                 topic_id,
                 partition,
                 ..
@@ -229,7 +234,10 @@ impl MetadataDelta {
             if tier(old) != tier(new) {
                 self.tiers_changed.insert((after.id, partition));
             }
-            if old.and_then(|it| it.deleted_records) != new.and_then(|it| it.deleted_records) {
+            let removed = |one: Option<&PartitionImage>| {
+                one.map_or((None, None), |one| (one.deleted_records, one.truncation))
+            };
+            if removed(old) != removed(new) {
                 self.records_deleted.insert((after.id, partition));
             }
             let record = |one: &PartitionImage| one.clone().into_record(after.id, partition);

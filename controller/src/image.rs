@@ -151,6 +151,11 @@ impl MetadataImage {
                 partition,
                 state,
             } => Arc::make_mut(&mut self.topics).set_tier(*topic_id, *partition, state),
+            MetadataRecord::Truncation {
+                topic_id,
+                partition,
+                truncation,
+            } => Arc::make_mut(&mut self.topics).set_truncation(*topic_id, *partition, *truncation),
             MetadataRecord::DeletedRecords {
                 topic_id,
                 partition,

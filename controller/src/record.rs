@@ -144,6 +144,23 @@ pub struct DeletedRecords {
     pub before: Offset,
 }
 
+/// The records that a failback has removed from the end of a partition: those from `offset` on that
+/// were written before `leader_epoch`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct LogTruncation {
+    pub leader_epoch: LeaderEpoch,
+    pub offset: Offset,
+    /// The version of the tier's index at that time, if the tier reached beyond `offset`.
+    pub tier_version: Option<u64>,
+}
+
+impl LogTruncation {
+    /// Whether the tier still has the removed offsets. Its next commit must give them up.
+    pub fn is_pending_in(&self, tier: &TierState) -> bool {
+        Some(tier.index.version) <= self.tier_version
+    }
+}
+
 /// A broker stopped being a replica of a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RemovedReplica {
@@ -299,6 +316,13 @@ pub enum MetadataRecord {
         topic_id: TopicId,
         partition: i32,
         deleted: DeletedRecords,
+    },
+    /// Replaces the last truncation of a partition. Each replica applies it before it serves in
+    /// the truncation's leader epoch, or in a later one.
+    Truncation {
+        topic_id: TopicId,
+        partition: i32,
+        truncation: LogTruncation,
     },
     /// Replaces what a registered broker has reported about its services.
     Services {

@@ -2,8 +2,8 @@
 //! the index and the records are in the object store.
 //!
 //! Only the partition's current leader can change the state, so every later leader knows all of the
-//! tier. The end of the tier never moves back: its records are a prefix of every later leader's
-//! log.
+//! tier. Only a failback's truncation moves the end of the tier back. Its records are a prefix of
+//! every later leader's log.
 
 use std::sync::Arc;
 

@@ -64,6 +64,9 @@ impl Level {
     pub const INHERITED_EPOCHS: Level = Level(2);
     /// From this level on, the archive and the store of the tables have an owner.
     pub const OWNERS: Level = Level(2);
+    /// From this level on, a failback truncates partitions, and the copies of links list the
+    /// settings that are their own.
+    pub const FAILBACKS: Level = Level(2);
     /// The highest level that this release supports.
     pub const NEWEST: Level = Level(2);
 
@@ -109,6 +112,7 @@ impl MetadataRecord {
             | MetadataRecord::LimitedMove { .. }
             | MetadataRecord::TopicDeletion { .. } => Level::OPERATIONS,
             MetadataRecord::Tier { .. } => Level::TIERS,
+            MetadataRecord::Truncation { .. } => Level::FAILBACKS,
             MetadataRecord::DeletedRecords { .. } => Level::DELETED_RECORDS,
             MetadataRecord::Services { .. } => Level::SERVICES,
         }

@@ -112,6 +112,18 @@ fn records() -> Vec<(&'static str, MetadataRecord)> {
             },
         ),
         (
+            "truncation.1",
+            MetadataRecord::Truncation {
+                topic_id,
+                partition: 5,
+                truncation: ottla_controller::record::LogTruncation {
+                    leader_epoch: LeaderEpoch(4),
+                    offset: Offset(60),
+                    tier_version: None,
+                },
+            },
+        ),
+        (
             "deleted_records.1",
             MetadataRecord::DeletedRecords {
                 topic_id,

@@ -24,3 +24,40 @@ pub const LOSSES: &str = "+losses";
 /// A key that is not stored. Each entry with this name is one line of the responding broker's
 /// report.
 pub const REPORT: &str = "report";
+/// The prefix of the keys that ask the controller to truncate a partition of a topic that has the
+/// link's [`frozen_mark`]. The topic id, a dot and the partition follow, and the value is the
+/// offset. These keys are not stored.
+pub const TRUNCATE_PREFIX: &str = "truncate.";
+/// Like telemetry subscriptions, a link is stored as the config of a group with this name prefix,
+/// which earlier versions can read.
+pub const STORED_PREFIX: &str = "\0link/";
+/// The topic key that lists a copy's own settings, with commas. While a copy has this key, the
+/// controller adds each key that a user sets, and removes each key that a user resets.
+pub const OWN_KEYS: &str = "ottla.mirror.own.keys";
+/// A topic key that does not exist. A link deletes it in each of its changes, which tells them from
+/// those of users.
+pub const BY_LINK: &str = "ottla.mirror.by.link";
+
+/// Returns the `ottla.mirror.of` of a topic that a failback is about to hand to a link. No link can
+/// have the name in it, so nothing is copied yet.
+pub fn frozen_mark(link: &str) -> String {
+    format!("link:{link}+new:")
+}
+
+/// Splits the value of [`OWN_KEYS`].
+pub fn own_keys(listed: &str) -> impl Iterator<Item = &str> {
+    let keys = listed.split(',').map(str::trim);
+    keys.filter(|key| !key.is_empty())
+}
+
+/// Whether a copy with these own keys decides by itself how much history it keeps.
+pub fn has_own_retention(listed: &str) -> bool {
+    own_keys(listed).any(|key| key.starts_with("retention."))
+}
+
+/// Whether a link must not change `key` on a copy with these own keys. A copy with its own
+/// retention takes no other limit from its source, and no compaction.
+pub fn is_kept(listed: &str, key: &str) -> bool {
+    let removes_records = key.starts_with("retention.") || key == "cleanup.policy";
+    own_keys(listed).any(|own| own == key) || removes_records && has_own_retention(listed)
+}

@@ -260,6 +260,7 @@ pub fn assignment(me: BrokerId, partition: &PartitionImage) -> Assignment {
         trust: Trust::Proven,
         tier: partition.tier.clone(),
         deleted_records: partition.deleted_records,
+        truncation: partition.truncation,
     }
 }
 

@@ -31,6 +31,7 @@ mod retaining;
 pub mod state;
 mod tiering;
 mod transactions;
+mod truncating;
 mod writing;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -412,6 +413,7 @@ impl Partition {
             inner: Mutex::new(inner),
         };
         partition.with(|inner, effects| {
+            partition.apply_truncation(inner, None, effects);
             partition.apply_tier(inner, tier, effects);
             partition.apply_deleted_records(inner, effects);
             partition.note_deletion(inner);
@@ -557,7 +559,11 @@ impl Partition {
     ) {
         let led = inner.state.is_led_here();
         let tier = assignment.tier.take();
+        let previous_epoch = inner.state.leader_epoch();
         let (readable, begins) = inner.state.assign(assignment, now);
+        if begins {
+            self.apply_truncation(inner, Some(previous_epoch), effects);
+        }
         self.apply_tier(inner, tier, effects);
         let leads = inner.state.is_led_here();
         if begins || led != leads {

@@ -220,6 +220,7 @@ mod tests {
         PartitionImage {
             tier: None,
             deleted_records: None,
+            truncation: None,
             replicas: [1, 2, 3].map(BrokerId).to_vec(),
             isr: isr.iter().copied().map(BrokerId).collect(),
             elr: Vec::new(),

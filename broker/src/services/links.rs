@@ -9,13 +9,11 @@ use std::sync::Arc;
 use ottla_controller::MetadataImage;
 use ottla_controller::record::ConfigResource;
 pub use ottla_metrics::LinkSample;
-use ottla_protocol::link::{FOLLOWED_PREFIX, FROM, KEPT_PREFIX, LOSSES, PROMOTED, STATE};
+use ottla_protocol::link::{
+    FOLLOWED_PREFIX, FROM, KEPT_PREFIX, LOSSES, PROMOTED, STATE, STORED_PREFIX,
+};
 use ottla_protocol::types::TopicId;
 pub use ottla_state::query::LinkGap;
-
-/// Like telemetry subscriptions (`telemetry.rs`), a link is stored as the config of a group with
-/// this name prefix, which earlier versions can read.
-const STORED_PREFIX: &str = "\0link/";
 
 pub trait Runner: Send + Sync {
     /// Notifies the runner that configurations have changed. Called on the metadata thread, so it

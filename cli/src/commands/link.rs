@@ -71,8 +71,8 @@ pub(crate) struct CreateArgs {
     /// One client property for the source; may be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     source_property: Vec<String>,
-    /// If a local topic has records that the source lacks, move them to set-aside-N.TOPIC, then
-    /// delete the topic and copy it again
+    /// If a local topic has records that the source lacks, move them to set-aside-N.TOPIC, and
+    /// copy the source's records from there on
     #[arg(long)]
     set_aside: bool,
 }
@@ -185,6 +185,11 @@ fn remarks(status: &Status) {
         .for_each(|remark| log_notice(remark));
 }
 
+/// Returns `None` if the source's end is outdated. A promoted link shows its promotion's report.
+fn current<'a>(link: &Link, one: &'a Progress) -> Option<&'a Progress> {
+    (link.state.has_ended() || !one.is_outdated).then_some(one)
+}
+
 fn seconds(one: &Progress) -> Option<f64> {
     (one.health != Health::Starting).then_some((one.lag_ms / 100) as f64 / 10.0)
 }
@@ -198,7 +203,7 @@ fn summary(all: &[Status]) -> Table {
         "from" => link.from,
         "topics" => link.topics,
         "state" => link.state.name(),
-        "lag" => partitions().map(Progress::lag_records).sum::<Option<i64>>(),
+        "lag" => partitions().map(|one| current(link, one)?.lag_records()).sum::<Option<i64>>(),
         "lag_seconds" => partitions().filter_map(seconds).reduce(f64::max),
         "trouble" => status.last_error(),
     }
@@ -221,8 +226,8 @@ fn show(status: &Status, output: OutputFormat) {
         "partition" => one.at.1,
         "state" => state,
         "end" => one.end,
-        "source_end" => one.source_end,
-        "lag" => one.lag_records(),
+        "source_end" => current(link, one).and_then(|one| one.source_end),
+        "lag" => current(link, one).and_then(Progress::lag_records),
         "lag_seconds" => seconds(one),
         "last_trouble" => last_error,
     };

@@ -63,7 +63,7 @@ impl Connection {
     }
 
     /// An ApiVersions request, whose response also lists the features.
-    pub(crate) fn versions_request(version: i16) -> ApiVersionsRequest {
+    pub fn versions_request(version: i16) -> ApiVersionsRequest {
         match version {
             ..3 => ApiVersionsRequest::default(),
             _ => ApiVersionsRequest::default()

@@ -12,7 +12,7 @@ use crate::decide::{Decision, Limits, first_of_each};
 use crate::image::MetadataImage;
 use crate::record::{ConfigResource, MetadataRecord};
 
-type Configs = BTreeMap<Arc<str>, Arc<str>>;
+pub(super) type Configs = BTreeMap<Arc<str>, Arc<str>>;
 
 pub(super) fn alter(
     image: &MetadataImage,
@@ -29,11 +29,14 @@ pub(super) fn alter(
         } else {
             target(image, limits, alteration)
         };
-        let result = result.and_then(|target| {
+        let result = result.and_then(|mut target| {
+            super::links::note_own_keys(image, alteration, &mut target);
+            let truncations = super::links::take_truncations(image, resource, &mut target);
             let epochs = super::mirrors::epochs(image, resource, &target)?;
             if !validate_only {
                 append_difference(resource, image.configs.of(resource), &target, &mut records);
                 records.extend(epochs);
+                records.extend(truncations);
             }
             Ok(())
         });

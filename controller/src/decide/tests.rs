@@ -3,6 +3,7 @@
 
 mod attach;
 pub(crate) mod laws;
+mod links;
 mod longest_log;
 mod nodes;
 mod placement;

@@ -14,7 +14,7 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch, TopicId};
 use serde::{Deserialize, Serialize};
 
 use crate::record::{
-    DeletedRecords, Deletion, MetadataRecord, PartitionChangeRecord, PartitionEpoch,
+    DeletedRecords, Deletion, LogTruncation, MetadataRecord, PartitionChangeRecord, PartitionEpoch,
     PartitionRecord, UnsafeElection,
 };
 use crate::tier::TierState;
@@ -42,6 +42,9 @@ pub struct PartitionImage {
     /// Only [`MetadataRecord::DeletedRecords`] changes this.
     #[serde(skip)]
     pub deleted_records: Option<DeletedRecords>,
+    /// Only [`MetadataRecord::Truncation`] changes this.
+    #[serde(skip)]
+    pub truncation: Option<LogTruncation>,
 }
 
 impl PartitionImage {
@@ -233,6 +236,14 @@ impl TopicsImage {
         }
     }
 
+    pub(super) fn set_truncation(&mut self, id: TopicId, index: i32, truncation: LogTruncation) {
+        if self.partition(id, index).is_some()
+            && let Some(topic) = self.by_id.get_mut(&id)
+        {
+            Arc::make_mut(topic).partitions[index as usize].truncation = Some(truncation);
+        }
+    }
+
     pub(super) fn note_unsafe_election(
         &mut self,
         id: TopicId,
@@ -328,6 +339,7 @@ impl TopicsImage {
             partition_epoch: r.partition_epoch,
             tier: old.and_then(|old| old.tier.clone()),
             deleted_records: old.and_then(|old| old.deleted_records),
+            truncation: old.and_then(|old| old.truncation),
         };
         if !partition.is_reassigning() {
             self.limited_moves.remove(&(r.topic_id, r.partition));
@@ -388,6 +400,11 @@ impl TopicsImage {
                     topic_id,
                     partition,
                     state: TierState::clone(state),
+                }));
+                records.extend(p.truncation.map(|truncation| MetadataRecord::Truncation {
+                    topic_id,
+                    partition,
+                    truncation,
                 }));
                 records.extend(
                     p.deleted_records

@@ -15,8 +15,8 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId};
 
 use super::{
     BrokerEndpoint, BrokerEpoch, BrokerRegistrationRecord, ConfigResource, ControllerAddress,
-    DeletedRecords, Deletion, FeatureRange, MetadataRecord, NodeState, PartitionChangeRecord,
-    PartitionEpoch, PartitionRecord, RemovedReplica, UnsafeElection,
+    DeletedRecords, Deletion, FeatureRange, LogTruncation, MetadataRecord, NodeState,
+    PartitionChangeRecord, PartitionEpoch, PartitionRecord, RemovedReplica, UnsafeElection,
 };
 use crate::services::{BrokerServices, ServiceState};
 use crate::tier::{TierIndex, TierState};
@@ -54,6 +54,7 @@ const TOPIC_DELETION: u8 = 22;
 const TIER: u8 = 23;
 const DELETED_RECORDS: u8 = 24;
 const SERVICES: u8 = 25;
+const TRUNCATION: u8 = 26;
 
 const RESOURCE_TOPIC: u8 = 2;
 const RESOURCE_BROKER: u8 = 4;
@@ -77,6 +78,7 @@ struct_fields! {
     BrokerServices { archive, tables, tier, archive_topics, archive_excluded }
     ControllerAddress { host, port }
     DeletedRecords { leader_epoch, before }
+    LogTruncation { leader_epoch, offset, tier_version }
     Deletion { name, deleted_ms, purge_ms }
     NodeState {
         votes, is_drained, is_cordoned, is_decommissioning, decommissioned_dirs, controller_address
@@ -175,6 +177,11 @@ fn encode_record(out: &mut Vec<u8>, record: &MetadataRecord) {
             partition,
             state,
         } => put!(out, TIER, topic_id, partition, state),
+        MetadataRecord::Truncation {
+            topic_id,
+            partition,
+            truncation,
+        } => put!(out, TRUNCATION, topic_id, partition, truncation),
         MetadataRecord::DeletedRecords {
             topic_id,
             partition,
@@ -297,6 +304,11 @@ fn decode_record(bytes: &[u8]) -> Result<MetadataRecord, RecordError> {
             topic_id: r.read()?,
             partition: partition(r)?,
             state: r.read()?,
+        },
+        TRUNCATION => MetadataRecord::Truncation {
+            topic_id: r.read()?,
+            partition: partition(r)?,
+            truncation: r.read()?,
         },
         DELETED_RECORDS => MetadataRecord::DeletedRecords {
             topic_id: r.read()?,

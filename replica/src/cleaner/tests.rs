@@ -179,6 +179,7 @@ fn set_isr(test: &TestReplicas, epoch: i32, isr: &[i32]) {
         trust: Trust::Proven,
         tier: None,
         deleted_records: None,
+        truncation: None,
     };
     test.partition("t", 0).assign(assignment, test.now);
 }

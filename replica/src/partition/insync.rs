@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_controller::command::IsrChange;
-use ottla_controller::record::{BrokerEpoch, DeletedRecords, PartitionEpoch};
+use ottla_controller::record::{BrokerEpoch, DeletedRecords, LogTruncation, PartitionEpoch};
 use ottla_controller::tier::TierState;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 
@@ -48,6 +48,8 @@ pub struct Assignment {
     /// What DeleteRecords has removed. It also arrives with the role, so that no leader serves
     /// records whose deletion it has missed.
     pub deleted_records: Option<DeletedRecords>,
+    /// What a failback has removed from the end of the log.
+    pub truncation: Option<LogTruncation>,
 }
 
 impl Assignment {

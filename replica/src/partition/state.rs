@@ -388,6 +388,12 @@ impl PartitionState {
         self.end_at(log_end);
     }
 
+    /// Like `truncated`, for any replica at the start of a leader epoch.
+    pub fn truncated_before_epoch(&mut self, log_end: Offset) {
+        self.end_at(log_end);
+        self.epoch_start_offset = log_end;
+    }
+
     fn end_at(&mut self, log_end: Offset) {
         let end = self.log_end.at(log_end);
         self.log_end = end;

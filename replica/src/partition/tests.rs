@@ -36,6 +36,7 @@ impl Assignment {
             uncounted: 0,
             tier: None,
             deleted_records: None,
+            truncation: None,
         }
     }
 }

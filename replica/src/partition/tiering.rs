@@ -57,6 +57,8 @@ pub struct TierView {
     pub is_leader: bool,
     /// Whether this leader's log lacks tiered records or their markers.
     pub is_behind: bool,
+    /// The offset from which the tier still has records that a failback has removed from the log.
+    pub truncate_to: Option<Offset>,
     /// The limits of the whole log.
     pub retention: Retention,
     pub local_bytes: u64,
@@ -181,6 +183,10 @@ impl Partition {
         if let Some(state) = state.filter(is_newer) {
             inner.tier = Some(state);
         }
+        if inner.pending_tier_truncation().is_some() {
+            inner.is_behind_tier = inner.state.is_led_here();
+            return;
+        }
         let (Some(state), Ok(log)) = (inner.tier.clone(), inner.log()) else {
             return;
         };
@@ -224,6 +230,7 @@ impl Partition {
                 local_start: log.local_log_start_offset(),
                 is_leader: inner.state.is_led_here(),
                 is_behind: inner.is_behind_tier,
+                truncate_to: inner.pending_tier_truncation(),
                 retention: retention_of(&inner.config),
                 local_bytes: log.size_bytes(),
                 uncopied: log.size_from(inner.tier_covered_to().max(log.local_log_start_offset())),
@@ -581,7 +588,7 @@ impl Partition {
             let Some(state) = inner.tier.clone().filter(is_due) else {
                 return Ok(None);
             };
-            if !inner.is_behind_tier {
+            if !inner.is_behind_tier || inner.pending_tier_truncation().is_some() {
                 return Ok(None);
             }
             let mut kept = None;

@@ -14,6 +14,7 @@ mod outcomes;
 mod rebuild;
 mod recover;
 mod sweep;
+mod truncate;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

@@ -374,6 +374,9 @@ impl Tier {
             upkeep.next_sweep = None;
             return Ok(true);
         }
+        if let Some(offset) = view.truncate_to {
+            return leader.truncate(offset).await.map(|()| true);
+        }
         let is_first_sweep = upkeep.next_sweep.is_none() && has_index;
         if Leader::is_ahead_of_metadata(view) || is_first_sweep && leader.lacks_root().await {
             leader.adopt_newest_index().await?;

@@ -14,6 +14,7 @@ use ottla_config::memory::Budget;
 use ottla_controller::MetadataImage;
 use ottla_controller::image::TopicImage;
 use ottla_controller::record::ConfigResource;
+use ottla_controller::version::Level;
 use ottla_link::definition::{BEGAN_PREFIX, CHECKED_PREFIX, Keys, Link, link_of};
 use ottla_link::gaps;
 use ottla_link::layout::LocalTopic;
@@ -156,6 +157,14 @@ impl Node for Host {
     fn accepts_config(&self, key: &str, value: &str) -> bool {
         check_new_topic([(key, Some(value))], &self.local.config)
             .is_ok_and(|set| set.contains_key(key))
+    }
+
+    fn lists_own_keys(&self) -> bool {
+        self.read(|image| Level::of(image) >= Level::FAILBACKS)
+    }
+
+    fn has_tier(&self) -> bool {
+        self.local.config.has_tier()
     }
 
     fn connect(&self) -> Result<Cluster, Error> {

@@ -6,6 +6,7 @@ mod failback;
 mod promote;
 mod status;
 pub(crate) mod stored;
+mod truncate;
 
 use ottla_client::cluster::Cluster;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};

@@ -1,9 +1,16 @@
 //! Decides which topic settings, group keys and group offsets a copy takes from its source.
 
+use std::collections::BTreeSet;
+
 use ottla_client::configuration::Changed;
-use ottla_client::mirror::MIRROR_OF;
+use ottla_protocol::link::{OWN_KEYS, is_kept, own_keys};
 
 use crate::definition::Keys;
+
+pub(crate) const TIERED: &str = "remote.storage.enable";
+const POLICY: &str = "cleanup.policy";
+/// The settings that a copy takes from a tiered source, if this cluster has a tier.
+pub(crate) const TIERING: [&str; 3] = [TIERED, "local.retention.bytes", "local.retention.ms"];
 
 /// Settings that are copied even if the source topic inherits them from its brokers. With this
 /// cluster's defaults, a copy could lose records that the source keeps, or treat producers
@@ -23,11 +30,11 @@ const EFFECTIVE: [&str; 10] = [
 
 /// Prefixes of the settings that are specific to one cluster's brokers and storage.
 const CLUSTER_SPECIFIC: [&str; 7] = [
-    MIRROR_OF,
     "follower.replication.",
     "leader.replication.",
     "local.retention.",
     "min.insync.replicas",
+    "ottla.mirror.",
     "remote.",
     "unclean.leader.election.enable",
 ];
@@ -40,33 +47,83 @@ pub fn is_followed(key: &str, is_set_on_topic: bool) -> bool {
     EFFECTIVE.contains(&key) || is_set_on_topic && is_shared(key)
 }
 
-/// Returns whether a copy may override this setting. These settings control how much history a
-/// topic keeps, and its table.
+/// Returns whether a copy without a list of own keys may override this setting. These settings
+/// control how much history a topic keeps, and its table.
 fn may_be_overridden(key: &str) -> bool {
     let prefixes = ["ottla.state.", "ottla.table", "retention."];
     prefixes.iter().any(|prefix| key.starts_with(prefix))
 }
 
-/// Serializes the source's values of the settings that a copy may override. A local value that
-/// differs from the recorded one was set locally.
+/// Serializes the source's values of the settings that [`own`] compares.
 pub fn record(wanted: &Keys) -> String {
     let pairs = wanted.iter().filter(|(key, _)| may_be_overridden(key));
     Vec::from_iter(pairs.map(|(key, value)| format!("{key}={value}"))).join(",")
 }
 
-/// Returns the settings of a copy that were set locally and not by its link.
-pub fn own<'a>(here: &'a Keys, record: &'a str) -> impl Iterator<Item = (&'a String, &'a String)> {
-    let is_followed = |key: &str, value: &str| {
-        record
-            .split(',')
-            .any(|pair| pair.split_once('=') == Some((key, value)))
+/// Returns a copy's own keys, with commas. A copy from before feature level 2 has no such list. Its
+/// own keys are those whose values differ from the `record` of the source's.
+pub fn own(here: &Keys, record: &str) -> String {
+    if let Some(listed) = here.get(OWN_KEYS) {
+        return listed.clone();
+    }
+    let is_own = |(key, value): &(&String, &String)| {
+        let pair = format!("{key}={value}");
+        let differs = record.split(',').all(|followed| followed != pair);
+        may_be_overridden(key) && differs || TIERING.contains(&key.as_str())
     };
-    here.iter()
-        .filter(move |(key, value)| may_be_overridden(key) && !is_followed(key, value))
+    let own = here.iter().filter(is_own).map(|(key, _)| key.as_str());
+    Vec::from_iter(own).join(",")
 }
 
-/// Returns the changes that turn the settings of a copy into `wanted`.
-pub fn changes(here: &Keys, wanted: &Keys) -> Changed {
+/// Returns the own keys of an ordinary topic that becomes a copy: all that it has. One that has had
+/// records also keeps its defaults.
+pub fn own_at_failback(here: &Keys, was_written: bool) -> String {
+    let defaults = EFFECTIVE.into_iter().chain([TIERED]);
+    let mut own = BTreeSet::from_iter(defaults.filter(|_| was_written));
+    own.extend(here.keys().map(String::as_str));
+    own.retain(|key| !key.starts_with("ottla.mirror."));
+    Vec::from_iter(own).join(",")
+}
+
+/// Returns the settings that a new copy takes over from the deleted topic of its name.
+pub(crate) fn kept(mut here: Keys) -> Keys {
+    let listed = own(&here, "");
+    let stays = |key: &&str| here.contains_key(*key) || key.starts_with("retention.");
+    let own = BTreeSet::from_iter(own_keys(&listed).filter(stays));
+    let has_list = here.contains_key(OWN_KEYS);
+    here.retain(|key, _| {
+        own.contains(key.as_str()) || !is_shared(key) && !key.starts_with("ottla.mirror.")
+    });
+    if has_list {
+        here.insert(OWN_KEYS.to_owned(), Vec::from_iter(own).join(","));
+    }
+    here
+}
+
+/// Returns the settings of a new copy. `kept` are those that it takes over from a deleted topic.
+pub(crate) fn first_settings(wanted: &Keys, kept: Keys, own: &str) -> Keys {
+    let mut settings = wanted.clone();
+    settings.retain(|key, _| is_shared(key) && own_keys(own).all(|own| own != key.as_str()));
+    settings.extend(kept);
+    if is_compacting(settings.get(POLICY)) {
+        settings.remove(TIERED);
+    }
+    let changed = changes(&settings, wanted, own).into_iter();
+    settings.extend(changed.filter_map(|(key, value)| Some((key, value?))));
+    settings
+}
+
+fn is_compacting(policy: Option<&String>) -> bool {
+    policy.is_some_and(|policy| policy.contains("compact"))
+}
+
+fn after<'a>(here: &'a Keys, changed: &'a Changed, key: &str) -> Option<&'a String> {
+    changed.get(key).map_or(here.get(key), Option::as_ref)
+}
+
+/// Returns the changes that turn the settings of a copy into `wanted`, as far as its `own` keys and
+/// its tier allow. A link never turns tiering off, because that would delete records.
+pub fn changes(here: &Keys, wanted: &Keys, own: &str) -> Changed {
     let gone = here
         .keys()
         .filter(|key| is_shared(key) && !wanted.contains_key(*key));
@@ -74,7 +131,36 @@ pub fn changes(here: &Keys, wanted: &Keys) -> Changed {
         .iter()
         .filter(|(key, value)| here.get(*key) != Some(value));
     let other = other.map(|(key, value)| (key.clone(), Some(value.clone())));
-    gone.map(|key| (key.clone(), None)).chain(other).collect()
+    let mut changed: Changed = gone.map(|key| (key.clone(), None)).chain(other).collect();
+    changed.retain(|key, _| !is_kept(own, key));
+    let is_tiered = here.get(TIERED).is_some_and(|value| value == "true");
+    if is_tiered && is_compacting(after(here, &changed, POLICY)) {
+        changed.remove(POLICY);
+    }
+    let has_own_tiering = own_keys(own).any(|key| key.starts_with("remote."));
+    if has_own_tiering || is_compacting(after(here, &changed, POLICY)) {
+        changed.retain(|key, _| !TIERING.contains(&key.as_str()));
+    }
+    fit_local_retention(here, &mut changed, own);
+    changed
+}
+
+/// Keeps the whole log local if the source's local retention exceeds the copy's retention, because
+/// the brokers would refuse the change.
+fn fit_local_retention(here: &Keys, changed: &mut Changed, own: &str) {
+    const AS_WHOLE_LOG: &str = "-2";
+    for whole_key in ["retention.bytes", "retention.ms"] {
+        let key = format!("local.{whole_key}");
+        let number = |key: &str| after(here, changed, key)?.parse::<i64>().ok();
+        let limits = number(&key).zip(number(whole_key).filter(|whole| *whole >= 0));
+        let exceeds = limits.is_some_and(|(local, whole)| local == -1 || local > whole);
+        if exceeds && !is_kept(own, &key) {
+            changed.remove(&key);
+            if here.get(&key).is_some_and(|value| value != AS_WHOLE_LOG) {
+                changed.insert(key, Some(AS_WHOLE_LOG.to_owned()));
+            }
+        }
+    }
 }
 
 /// Returns the changes that give a group the source's keys. Both arguments have all keys that their

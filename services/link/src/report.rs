@@ -13,6 +13,8 @@ use crate::gaps::Gap;
 /// The maximum length of a message. Part of the text comes from the other cluster, and a line must
 /// fit into a Kafka protocol string.
 const SENTENCE_CHARS_MAX: usize = 500;
+/// The age at which the source's end is no longer current. A paused link asks every two seconds.
+const CURRENT_MS: i64 = 5_000;
 
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -59,6 +61,12 @@ pub struct Progress {
     pub source_end: Option<i64>,
     pub heard_ms: Option<i64>,
     pub round: i64,
+    /// When `source_end` was received, even if the records could not be copied. A failure since
+    /// then clears it.
+    #[serde(skip)]
+    pub answered_ms: Option<i64>,
+    /// Whether `source_end` is only the last known value, at the time of the report.
+    pub is_outdated: bool,
     /// The copy has all records that the source had at this time.
     pub as_of_ms: Option<i64>,
     /// The last time at which the copy had no record that was waiting for an older tombstone or
@@ -149,6 +157,7 @@ impl Progress {
         self.end = Some(end);
         self.source_end = Some(source_end);
         self.heard_ms = Some(now_ms);
+        self.answered_ms = Some(now_ms);
         self.health = Health::Well;
     }
 
@@ -158,6 +167,9 @@ impl Progress {
             .last_error
             .as_ref()
             .is_some_and(|(_, last)| last == cause);
+        if health != Health::Well {
+            self.answered_ms = None;
+        }
         let is_new = self.health != health || !is_known;
         if is_new {
             self.health = health;
@@ -168,9 +180,11 @@ impl Progress {
 
     pub fn reported(&self, now_ms: i64) -> Progress {
         let age_ms = (now_ms - self.as_of_ms.unwrap_or(self.led_since_ms)).max(0);
-        let lag_ms = if self.is_whole() { 0 } else { age_ms };
+        let is_outdated = self.answered_ms.is_none_or(|ms| now_ms - ms > CURRENT_MS);
+        let is_whole = self.is_whole() && !is_outdated;
         Progress {
-            lag_ms,
+            lag_ms: if is_whole { 0 } else { age_ms },
+            is_outdated,
             ..self.clone()
         }
     }

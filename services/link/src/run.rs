@@ -64,6 +64,10 @@ pub trait Node: Send + Sync {
     fn log_start_offset(&self, topic: TopicId, partition: i32) -> Option<i64>;
     /// Returns whether this is a valid topic setting in this cluster.
     fn accepts_config(&self, key: &str, value: &str) -> bool;
+    /// Returns whether the feature level allows [`ottla_protocol::link::OWN_KEYS`].
+    fn lists_own_keys(&self) -> bool;
+    /// Returns whether this broker has a remote tier.
+    fn has_tier(&self) -> bool;
     /// Connects to this cluster with the broker's own permissions.
     fn connect(&self) -> Outcome<Cluster>;
     fn source_options(&self, link: &Link) -> Outcome<ClientOptions>;

@@ -93,9 +93,47 @@ fn settings_about_brokers_stay_each_clusters_own() {
     let here = ["min.insync.replicas", "ottla.mirror.of", "segment.ms"];
     let here = Keys::from(here.map(|key| (key.to_owned(), "2".to_owned())));
     assert_eq!(
-        changes(&here, &Keys::new()),
+        changes(&here, &Keys::new(), ""),
         [("segment.ms".to_owned(), None)].into()
     );
+}
+
+#[test]
+fn a_copy_follows_nothing_that_removes_the_history_that_it_keeps() {
+    let keys = |text: &str| {
+        let pairs = text.split(' ').filter_map(|pair| pair.split_once('='));
+        Keys::from_iter(pairs.map(|(key, value)| (key.to_owned(), value.to_owned())))
+    };
+    let changed = |here: &str, wanted: &str, own: &str| {
+        let all = changes(&keys(here), &keys(wanted), own).into_iter();
+        Vec::from_iter(all.map(|(key, value)| format!("{key}={}", value.unwrap()))).join(" ")
+    };
+    let short = "cleanup.policy=compact retention.bytes=9 retention.ms=5 segment.ms=1";
+    assert_eq!(changed("", short, ""), short);
+    assert_eq!(
+        changed("retention.ms=-1", short, "retention.ms"),
+        "segment.ms=1"
+    );
+
+    let on = "remote.storage.enable=true";
+    let tiered = format!("local.retention.ms=7 {on}");
+    assert_eq!(changed("", &tiered, ""), tiered);
+    assert_eq!(changed("", &tiered, "remote.storage.enable"), "");
+    assert_eq!(changed("retention.ms=5", &tiered, "retention.ms"), on);
+    assert_eq!(changed(&tiered, "cleanup.policy=compact", ""), "");
+    let fitted = "local.retention.ms=-2 retention.ms=5";
+    assert_eq!(changed(&tiered, "retention.ms=5", ""), fitted);
+}
+
+#[test]
+fn the_end_of_the_source_is_outdated_after_a_failure_or_a_silence() {
+    let mut progress = Progress::default();
+    progress.advance(10, 10, None, 1_000);
+    assert!(!progress.reported(2_000).is_outdated);
+    let silent = progress.reported(60_000);
+    assert_eq!((silent.is_outdated, silent.lag_ms), (true, 59_000));
+    progress.fail(Health::Retrying, "gone", 1_500);
+    assert!(progress.reported(2_000).is_outdated);
 }
 
 #[test]

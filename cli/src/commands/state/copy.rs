@@ -11,7 +11,6 @@ use ottla_client::cluster::Cluster;
 use ottla_client::configuration::{Resource, SOURCE_TOPIC, describe};
 use ottla_client::consumer::reader::{Reader, ReaderOptions, Span};
 use ottla_client::error::ErrorKind;
-use ottla_client::mirror::MIRROR_OF;
 use ottla_client::producer::Producer;
 use ottla_client::record::Record;
 use ottla_client::row;
@@ -110,7 +109,8 @@ pub(super) fn run(args: &CopyArgs, client: &ClientArgs) -> Outcome {
 fn create_like(cluster: &mut Cluster, source: &ResolvedCut, args: &CopyArgs) -> Outcome {
     let described = describe(&Resource::Topic(&source.topic), cluster)?;
     let own = described.iter().flat_map(|result| &result.configs);
-    let own = own.filter(|one| one.config_source == SOURCE_TOPIC && one.name.as_str() != MIRROR_OF);
+    let own = own
+        .filter(|one| one.config_source == SOURCE_TOPIC && !one.name.starts_with("ottla.mirror."));
     let own = own.filter_map(|one| Some((one.name.as_str(), one.value.as_deref()?)));
     let owned = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
     let mut configs = BTreeMap::from_iter(own.chain(TARGET_CONFIG).map(owned));

@@ -229,6 +229,13 @@ pub const TOPIC_KEYS: &[Key] = &[
     )
     .grammar(mirror_source)
     .sets_topic(|t, v| t.is_being_restored = v.text().starts_with("restore:")),
+    text(
+        ottla_protocol::link::OWN_KEYS,
+        "",
+        "The keys that the copy of a cluster link does not take from its source. Setting a key on \
+         the copy adds it to this list, and resetting it removes it.",
+    )
+    .combined(),
     inherited("ottla.state.index", "ottla.state.index")
         .sets_topic(|t, v| t.state_index = v.boolean()),
     inherited("ottla.state.snapshot.count", "ottla.state.snapshot.count")

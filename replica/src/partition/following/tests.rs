@@ -33,6 +33,7 @@ fn role(me: i32, leader: i32, epoch: i32) -> Assignment {
         uncounted: 0,
         tier: None,
         deleted_records: None,
+        truncation: None,
     }
 }
 
@@ -880,4 +881,30 @@ fn a_leader_behind_a_tier_of_the_same_epoch_quarantines_its_log_if_the_records_d
         assert_eq!(caught_up.unwrap().0.is_some(), doubts_records);
         assert_eq!(leader.marks().unwrap().log_end_offset, Offset(10));
     }
+}
+
+#[test]
+fn every_replica_applies_the_truncation_of_a_failback_once() {
+    let truncated = |role: Assignment| Assignment {
+        truncation: Some(ottla_controller::record::LogTruncation {
+            leader_epoch: LeaderEpoch(2),
+            offset: Offset(3),
+            tier_version: None,
+        }),
+        ..role
+    };
+    let (one, two) = (replica(1), replica(2));
+    (0..5).for_each(|_| append(&one, b"x"));
+    follow(&one, &two);
+    follow(&one, &two);
+    one.assign(truncated(role(1, 1, 2)), Instant::now());
+    assert_eq!(marks(&one), (3, 3));
+    append(&one, b"y");
+    one.assign(truncated(role(1, 1, 3)), Instant::now());
+    assert_eq!(marks(&one).1, 4);
+    // This replica has missed the leader epoch of the truncation.
+    two.assign(truncated(role(2, 1, 3)), Instant::now());
+    assert_eq!(marks(&two).1, 3);
+    follow(&one, &two);
+    assert_eq!(marks(&two).1, 4);
 }

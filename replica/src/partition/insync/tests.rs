@@ -20,6 +20,7 @@ fn assignment(partition_epoch: i32, isr: &[i32]) -> Assignment {
         uncounted: 0,
         tier: None,
         deleted_records: None,
+        truncation: None,
     }
 }
 

@@ -321,7 +321,11 @@ fn configs(topic: &SourceTopic, target: &Target) -> Configs {
     configs.retain(|key, value| target.defaults.get(key) != Some(value));
     configs.extend(topic.settings.configs.clone());
     // These settings refer to a link or to brokers of the source cluster.
-    configs.retain(|key, _| key != MIRROR_OF && !key.ends_with(".throttled.replicas"));
+    configs.retain(|key, _| {
+        key != MIRROR_OF
+            && key != ottla_protocol::link::OWN_KEYS
+            && !key.ends_with(".throttled.replicas")
+    });
     configs
 }
 

@@ -13,8 +13,8 @@ use super::stored;
 use crate::definition::{Keys, Link, link_of, mark, unproven_mark};
 use crate::layout::Layout;
 
-/// Creates a link. With `set_aside`, a topic that is not a prefix of the source's topic is copied
-/// again from the start.
+/// Creates a link. With `set_aside`, a topic that is not a prefix of the source's topic loses its
+/// diverging records to another topic.
 pub fn create(
     here: &mut Cluster,
     source: &mut Cluster,
@@ -43,6 +43,7 @@ pub fn create(
     link.source_cluster_id.clone_from(&theirs.cluster_id);
     stored::replace(here, name, &link.first_keys(), true)?;
     let mut clusters = ClusterPair {
+        can_truncate: super::truncate::is_supported(here)?,
         here,
         source,
         ours,
@@ -51,6 +52,11 @@ pub fn create(
     let existing = examine(&mut clusters, &link, set_aside)?;
     refuse_diverged(&link, &existing, set_aside)?;
     detach_unmatched(clusters.here, &link)?;
+    // The link would stop such a copy before it is truncated, and remember that.
+    let is_diverged_copy = |it: &&Existing| it.is_copy && !it.objections.is_empty();
+    for topic in existing.iter().filter(is_diverged_copy) {
+        clusters.make_read_only(topic, name)?;
+    }
     stored::replace(clusters.here, name, &link.first_keys(), false)?;
     let deleted = match begin(&mut clusters, &link, &existing, set_aside) {
         Ok(deleted) => deleted,
@@ -209,7 +215,7 @@ fn begin(
     let mut deleted = Vec::new();
     for topic in existing {
         let mut again = None;
-        if topic.objections.is_empty() && !topic.own_from.is_empty() && !topic.is_copy {
+        if topic.objections.is_empty() && !topic.parts.is_empty() && !topic.is_copy {
             again = clusters.freeze(topic, &link.name)?;
         }
         if let Err(error) = refuse_diverged(link, again.as_slice(), set_aside) {
@@ -224,8 +230,11 @@ fn begin(
         let id = clusters.theirs.topics[&topic.name].id;
         if topic.objections.is_empty() {
             clusters.resume(topic, mark(&link.name, id))?;
+        } else if clusters.keeps(topic) {
+            clusters.truncate(topic, &link.name)?;
+            clusters.resume(topic, mark(&link.name, id))?;
         } else {
-            clusters.set_aside(topic, &link.name)?;
+            clusters.replace(topic, &link.name)?;
             deleted.push(topic.name.clone());
         }
     }

@@ -1,25 +1,27 @@
 //! Failback: handles a topic that exists before its link is created, as on the old source after a
 //! failover. If the topic is a prefix of the source's topic, copying resumes at its end. Otherwise
-//! its diverging records are moved to another topic.
+//! its diverging records are moved to another topic first. Its older records and its settings stay.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use ottla_client::cluster::offsets::{At, LATEST, Leaders};
 use ottla_client::cluster::{Cluster, accepted};
-use ottla_client::configuration::SOURCE_TOPIC;
+use ottla_client::configuration::{self, Changed, Resource, SOURCE_TOPIC};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::mirror::{BatchRange, Limits, MIRROR_OF};
 use ottla_client::retry::Backoff;
 use ottla_client::state::bounds_of;
 use ottla_client::topics;
 use ottla_protocol::continuity::{self, Comparison, Continuity, Evidence, Position};
-use ottla_protocol::link::KEPT_PREFIX;
+use ottla_protocol::link::{KEPT_PREFIX, OWN_KEYS, frozen_mark};
+use ottla_protocol::schema_id::SCHEMAS_TOPIC;
 use ottla_protocol::types::{Offset, TopicId};
 
 use super::stored::{self, set_mark, timed_out};
+use super::truncate;
 use crate::compare::{Batch, batches, divergence};
-use crate::definition::{Keys, unproven_mark};
+use crate::definition::Keys;
 use crate::follow;
 use crate::layout::{Layout, Topic};
 
@@ -28,6 +30,19 @@ pub(super) struct ClusterPair<'a> {
     pub(super) source: &'a mut Cluster,
     pub(super) ours: Layout,
     pub(super) theirs: Layout,
+    /// Whether this cluster's feature level allows truncations and lists of own keys.
+    pub(super) can_truncate: bool,
+}
+
+/// The result of the comparison of one partition.
+pub(super) struct Part {
+    /// The first offset of the diverging records, or else the end of the log.
+    own_from: i64,
+    /// The end of the log after a truncation. It is 0 if a diverged log keeps nothing.
+    kept_to: i64,
+    /// The log start offset, if the source has removed records that this log still has.
+    older_from: Option<i64>,
+    was_written: bool,
 }
 
 #[derive(Default)]
@@ -35,8 +50,7 @@ pub(super) struct Existing {
     pub(super) name: String,
     /// The reasons why copying cannot resume at the end of this topic.
     pub(super) objections: Vec<String>,
-    /// For each partition, the first offset whose records exist only in this cluster.
-    pub(super) own_from: Vec<i64>,
+    pub(super) parts: Vec<Part>,
     /// Whether the comparison has found records in this cluster's topic.
     pub(super) has_records: bool,
     /// Whether the topic already has the link's mark. The link then appends to it as soon as it
@@ -52,7 +66,7 @@ impl ClusterPair<'_> {
             .log_notice(&format!("comparing topic \"{name}\" with the source's"));
         let count = |layout: &Layout| layout.topics.get(name).map_or(0, Topic::count);
         let mut objections = Vec::new();
-        let mut own_from = Vec::new();
+        let mut parts = Vec::new();
         let mut has_records = false;
         for index in 0..count(&self.ours) {
             let at = (name.to_owned(), index);
@@ -68,25 +82,44 @@ impl ClusterPair<'_> {
                     ),
                 );
             }
-            let objection = if index < count(&self.theirs) {
-                self.objection(&at, start..end)?
+            let mut older_from = None;
+            let mut objection = if index < count(&self.theirs) {
+                let theirs = fetch(self.source, &at, 0)?;
+                older_from = (start < theirs.log_start_offset.min(end)).then_some(start);
+                self.objection(&at, start..end, theirs)?
             } else {
                 Some((start, "the source has no such partition".to_owned()))
             };
-            own_from.push(objection.as_ref().map_or(end, |(from, _)| *from));
+            if is_writable && older_from.is_some() && !self.can_truncate {
+                let why = "the source lacks the oldest records, which the topic keeps only after \
+                    `ottla cluster upgrade --finalize`";
+                objection.get_or_insert_with(|| (end, why.to_owned()));
+            }
+            let own_from = objection.as_ref().map_or(end, |(from, _)| *from);
+            let keeps_nothing = objection.is_some() && own_from <= start;
+            parts.push(Part {
+                own_from,
+                kept_to: if keeps_nothing { 0 } else { own_from },
+                older_from,
+                was_written: end > 0,
+            });
             objections.extend(objection.map(|(_, why)| format!("{name}-{index}: {why}")));
         }
         Ok(Existing {
             name: name.to_owned(),
             objections,
-            own_from,
+            parts,
             has_records,
             is_copy: false,
         })
     }
 
-    fn objection(&mut self, at: &At, ours: Range<i64>) -> Outcome<Option<(i64, String)>> {
-        let mut theirs = fetch(self.source, at, 0)?;
+    fn objection(
+        &mut self,
+        at: &At,
+        ours: Range<i64>,
+        mut theirs: BatchRange,
+    ) -> Outcome<Option<(i64, String)>> {
         let end = ours.end;
         if theirs.high_watermark < end {
             theirs.high_watermark = committed_end(self.source, at)?;
@@ -96,12 +129,27 @@ impl ClusterPair<'_> {
             read(self.here, at, ours.clone()),
             read(self.source, at, shared),
         )?;
-        // Records that cannot be compared are set aside like those that differ.
-        if let Some(from) = diverged_at {
-            let shared = ours.start..from.max(ours.start);
+        // Records that cannot be compared are set aside like those that differ, unless the source
+        // has removed their offsets. Those are the history that only this cluster keeps.
+        if let Some(unproven) = diverged_at {
+            let mut from = theirs.log_start_offset.min(end);
+            if unproven.max(ours.start) < from && from < end {
+                let first = fetch_some(self.here, at, from)?.headers().next();
+                from = first.map_or(from, |batch| from.min(batch.base_offset.0));
+            }
+            let shared = ours.start..from.max(unproven).max(ours.start);
             let from = first_open_transaction_offset(self.here, at, shared)?;
-            let why = format!("offsets {from} to {} are only here", end - 1);
-            return Ok(Some((from, why)));
+            let mut why = Vec::new();
+            if from < end {
+                why.push(format!("offsets {from} to {} are only here", end - 1));
+            }
+            if unproven.max(ours.start) < from {
+                why.push(format!(
+                    "the source has removed the offsets below {from}, so the records there cannot \
+                     be compared"
+                ));
+            }
+            return Ok(Some((from, why.join("; "))));
         }
         let copy = Position {
             start: Offset(ours.start),
@@ -134,9 +182,8 @@ impl ClusterPair<'_> {
     /// A producer moves it, and so does a new leader that has records which its predecessor lacked.
     pub(super) fn freeze(&mut self, topic: &Existing, link: &str) -> Outcome<Option<Existing>> {
         let name = &topic.name;
-        // No link can have this name, so nothing is copied yet, and no link reports a stop.
-        set_mark(self.here, name, unproven_mark(&format!("{link}+new")))?;
-        for (index, compared_to) in (0..).zip(&topic.own_from) {
+        self.make_read_only(topic, link)?;
+        for (index, part) in (0..).zip(&topic.parts) {
             let at = (name.clone(), index);
             // Waits until the leader refuses producers. A user who may not write to copies cannot
             // ask, and relies on the copier to detect a later record.
@@ -145,11 +192,33 @@ impl ClusterPair<'_> {
                 _ => {}
             }
             let ours = fetch_when_committed(self.here, &at, self.ours.topics[name].id)?;
-            if ours.high_watermark != *compared_to {
+            if ours.high_watermark != part.own_from {
                 return self.compare(name, false).map(Some);
             }
         }
         Ok(None)
+    }
+
+    /// Gives the topic the link's [`frozen_mark`]. The settings of an ordinary topic become its own
+    /// in the same change, so that the source's retention never applies to it.
+    pub(super) fn make_read_only(&mut self, topic: &Existing, link: &str) -> Outcome {
+        let name = &topic.name;
+        let settings = settings_of(self.here, name)?;
+        let mut changed = Changed::from([(MIRROR_OF.to_owned(), Some(frozen_mark(link)))]);
+        let was_written = topic.parts.iter().any(|part| part.was_written);
+        let is_ordinary = self.can_truncate && settings.get(MIRROR_OF).is_none_or(String::is_empty);
+        if is_ordinary {
+            let own = follow::own_at_failback(&settings, was_written);
+            changed.insert(OWN_KEYS.to_owned(), Some(own));
+        }
+        configuration::change(&Resource::Topic(name), &changed, false, self.here)?;
+        if is_ordinary && was_written {
+            self.here.log_notice(&format!(
+                "topic \"{name}\" keeps its settings; `ottla topic config {name} --reset \
+                 {OWN_KEYS}` makes it follow the source's, and the source's deletions"
+            ));
+        }
+        Ok(())
     }
 
     /// Marks the topic as a copy of the link.
@@ -162,9 +231,78 @@ impl ClusterPair<'_> {
         Ok(())
     }
 
-    /// Moves the topic's diverging records to a new topic. The original topic is deleted last, and
-    /// the link creates it again.
-    pub(super) fn set_aside(&mut self, topic: &Existing, link: &str) -> Outcome {
+    /// Whether a diverged topic is truncated. Otherwise it is replaced. A topic cannot give up
+    /// partitions, and the registry never reads offsets again.
+    pub(super) fn keeps(&self, topic: &Existing) -> bool {
+        self.can_truncate
+            && topic.name != SCHEMAS_TOPIC
+            && topic.parts.len() <= self.theirs.topics[&topic.name].partitions.len()
+            && topic.parts.iter().any(|part| part.kept_to > 0)
+    }
+
+    /// Moves the topic's diverging records to a new topic, and removes them from its logs.
+    pub(super) fn truncate(&mut self, topic: &Existing, link: &str) -> Outcome {
+        let name = &topic.name;
+        let aside = self.set_aside(topic, link, |part| part.own_from)?;
+        let mut ends = BTreeMap::new();
+        for (index, part) in (0..).zip(&topic.parts) {
+            let at = (name.clone(), index);
+            if end_of(self.here, &at)? > part.kept_to {
+                ends.insert(at, part.kept_to);
+            }
+        }
+        truncate::rewind_groups(self.here, &ends)?;
+        truncate::request(self.here, link, self.ours.topics[name].id, &ends)?;
+        for (at, end) in &ends {
+            let mut backoff = Backoff::within(self.here.timeout());
+            while end_of(self.here, at)? > *end {
+                if !backoff.wait() {
+                    let what = format!("{name}-{} is not truncated at offset {end} yet", at.1);
+                    return Err(timed_out(what).hint("run the command again"));
+                }
+            }
+        }
+        self.report(topic, "keeps its older records", &aside);
+        Ok(())
+    }
+
+    /// Moves all records that the source lacks to a new topic. The original topic is deleted last,
+    /// and the link creates it again.
+    pub(super) fn replace(&mut self, topic: &Existing, link: &str) -> Outcome {
+        let name = &topic.name;
+        let aside = self.set_aside(topic, link, |part| part.older_from.unwrap_or(part.own_from))?;
+        keep_settings(self.here, name, link)?;
+        // A deleted `_schemas` would be kept, and block the registry. Its records are safe in the
+        // source and in the topic that was set aside.
+        let delete = match name == SCHEMAS_TOPIC {
+            true => topics::purge_all,
+            false => topics::delete_all,
+        };
+        for (_, deleted) in delete(self.here, std::slice::from_ref(name))? {
+            deleted?;
+        }
+        self.report(topic, "is copied again from the start", &aside);
+        Ok(())
+    }
+
+    fn report(&self, topic: &Existing, outcome: &str, aside: &str) {
+        let name = &topic.name;
+        self.here.log_notice(&format!(
+            "topic \"{name}\" {outcome}; see topic \"{aside}\" for:"
+        ));
+        for objection in &topic.objections {
+            self.here.log_notice(&format!("  {objection}"));
+        }
+    }
+
+    /// Makes the topic read-only, and copies the end of each partition to a new topic, whose name
+    /// it returns.
+    fn set_aside(
+        &mut self,
+        topic: &Existing,
+        link: &str,
+        from: fn(&Part) -> i64,
+    ) -> Outcome<String> {
         let name = &topic.name;
         let mut names = (1..).map(|number| format!("set-aside-{number}.{name}"));
         let aside = names
@@ -186,34 +324,17 @@ impl ClusterPair<'_> {
         // A user who is not allowed to write to copies fails here, while the topic is still
         // unchanged.
         end_of(self.here, &(aside.clone(), 0))?;
-        set_mark(self.here, name, unproven_mark(link))?;
-        for (index, from) in (0..).zip(&topic.own_from) {
+        self.make_read_only(topic, link)?;
+        for (index, part) in (0..).zip(&topic.parts) {
             copy(
                 self.here,
                 &(name.clone(), index),
-                *from,
+                from(part),
                 &(aside.clone(), index),
             )?;
         }
         self.here.release(&aside)?;
-        keep_settings(self.here, name, link)?;
-        // A deleted `_schemas` would be kept, and block the registry. Its records are safe in the
-        // source and in the topic that was set aside.
-        let delete = match name == ottla_protocol::schema_id::SCHEMAS_TOPIC {
-            true => topics::purge_all,
-            false => topics::delete_all,
-        };
-        for (_, deleted) in delete(self.here, std::slice::from_ref(name))? {
-            deleted?;
-        }
-        self.here.log_notice(&format!(
-            "topic \"{name}\" is copied again from the start; see topic \"{aside}\" for:"
-        ));
-        topic
-            .objections
-            .iter()
-            .for_each(|one| self.here.log_notice(&format!("  {one}")));
-        Ok(())
+        Ok(aside)
     }
 }
 
@@ -221,6 +342,16 @@ impl ClusterPair<'_> {
 /// new copy with them, so the source's retention never applies in between. They also keep
 /// the brokers from auto-creating a topic of that name.
 fn keep_settings(here: &mut Cluster, name: &str, link: &str) -> Outcome {
+    let settings = follow::kept(settings_of(here, name)?);
+    let kept = (
+        format!("{KEPT_PREFIX}{name}"),
+        serde_json::to_string(&settings).ok(),
+    );
+    stored::change(here, link, [kept])
+}
+
+/// Returns the settings made on the topic itself.
+fn settings_of(here: &mut Cluster, name: &str) -> Outcome<Keys> {
     let mut settings = Keys::new();
     for result in stored::describe_topics(here, &[name.to_owned()], None)? {
         let doing = format!("reading the settings of topic \"{name}\"");
@@ -230,12 +361,7 @@ fn keep_settings(here: &mut Cluster, name: &str, link: &str) -> Outcome {
             settings.extend(value.map(|value| (one.name.to_string(), value.to_string())));
         }
     }
-    let own = BTreeMap::from_iter(follow::own(&settings, ""));
-    let kept = (
-        format!("{KEPT_PREFIX}{name}"),
-        serde_json::to_string(&own).ok(),
-    );
-    stored::change(here, link, [kept])
+    Ok(settings)
 }
 
 /// Sends a request to a partition's leader. Retries while leadership changes or the leader does not

@@ -50,7 +50,8 @@ struct FetchState {
     /// The source leader and epoch under which the source's log was verified to continue the copy.
     checked: Option<Leader>,
     source_gaps: SourceGaps,
-    /// The high watermark in the last response that is known to be about the source's topic.
+    /// The high watermark in this step's response, once that is known to be about the source's
+    /// topic.
     source_end: Option<i64>,
 }
 
@@ -144,11 +145,10 @@ fn all_on<'a>(broker: i32, partitions: impl IntoIterator<Item = &'a At>) -> Lead
 }
 
 /// Returns whether the copy overrides retention. If so, its log start offset does not follow the
-/// source's. Until a new link has recorded the source's settings, every setting counts as the
-/// copy's own.
+/// source's.
 fn has_own_retention(link: &Link, topic: &LocalTopic) -> bool {
     let record = link.followed.get(&topic.name).map_or("", String::as_str);
-    follow::own(&topic.settings, record).any(|(key, _)| key.starts_with("retention."))
+    ottla_protocol::link::has_own_retention(&follow::own(&topic.settings, record))
 }
 
 impl Copier {
@@ -172,6 +172,9 @@ impl Copier {
     fn copy_once(&mut self, link: &Link, share: &Share) -> Outcome {
         self.init_states(share);
         self.asked_ms = wall_ms();
+        for state in self.states.values_mut() {
+            state.source_end = None;
+        }
         let fetched = self.fetch(link);
         let is_cut_off = |range: &BatchRange| !range.is_empty() && range.end < range.high_watermark;
         self.is_response_full = fetched.values().flatten().any(is_cut_off);
@@ -268,7 +271,13 @@ impl Copier {
         let is_there =
             state.resend_at.is_none() && state.marks.is_some_and(|marks| marks.0 == start);
         let is_first = range.is_lost && range.from == 0;
-        if is_there || is_first || !has_own_retention(link, topic) {
+        // The copy may have got its own retention since the planner has read its settings.
+        let follows_start = || {
+            let current = || self.run.node.topic(topic.id);
+            !has_own_retention(link, topic)
+                && current().is_none_or(|current| !has_own_retention(link, &current))
+        };
+        if is_there || is_first || follows_start() {
             start
         } else {
             0
@@ -346,6 +355,8 @@ impl Copier {
     }
 
     fn back_off(&mut self, at: &At, failure: &Failure) {
+        self.backing_off.insert(at.clone(), now() + POLL);
+        self.run.fail(at, failure);
         // The lag also counts the records that were fetched but could not be copied.
         if let Some(state) = self.states.remove(at)
             && state.source_end.is_some()
@@ -353,10 +364,9 @@ impl Copier {
             self.run.note(at, |one| {
                 one.end = Some(state.end);
                 one.source_end = one.source_end.max(state.source_end);
+                one.answered_ms = Some(wall_ms());
             });
         }
-        self.backing_off.insert(at.clone(), now() + POLL);
-        self.run.fail(at, failure);
     }
 }
 

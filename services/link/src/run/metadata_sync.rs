@@ -17,7 +17,7 @@ use ottla_client::error::{Outcome, Reason};
 use ottla_client::mirror::MIRROR_OF;
 use ottla_client::topics;
 use ottla_platform::{elapsed, now};
-use ottla_protocol::link::{FOLLOWED_PREFIX, KEPT_PREFIX};
+use ottla_protocol::link::{BY_LINK, FOLLOWED_PREFIX, KEPT_PREFIX, OWN_KEYS};
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::messages::describe_configs_response::DescribeConfigsResult;
 use ottla_protocol::types::{BrokerId, TopicId};
@@ -286,9 +286,16 @@ impl MetadataSync<'_> {
             described.error_code,
             described.error_message.clone(),
         )?;
+        let node = &self.run.node;
+        let mut all = described.configs.iter();
+        let is_tiered = all
+            .any(|one| one.name.as_str() == follow::TIERED && one.value.as_deref() == Some("true"));
+        // Without a list of own keys, these settings could not be told from a user's.
+        let follows_tier = is_tiered && node.has_tier() && node.lists_own_keys();
         let mut wanted = Keys::new();
         for one in &described.configs {
-            let is_followed = follow::is_followed(&one.name, one.config_source == SOURCE_TOPIC);
+            let is_followed = follow::is_followed(&one.name, one.config_source == SOURCE_TOPIC)
+                || follows_tier && follow::TIERING.contains(&one.name.as_str());
             match (
                 one.name.as_str(),
                 one.value.as_deref().filter(|_| is_followed),
@@ -313,22 +320,27 @@ impl MetadataSync<'_> {
         settings: &DescribeConfigsResult,
         copy: Option<&LocalTopic>,
     ) -> Outcome<Option<CreatableTopic>> {
-        let mut wanted = self.wanted(settings)?;
+        let wanted = self.wanted(settings)?;
         let run = self.run;
         let here = &mut self.here;
         let name = settings.resource_name.as_str();
         let record = follow::record(&wanted);
         let last = self.link.followed.get(name);
-        let news =
-            (last != Some(&record)).then(|| (format!("{FOLLOWED_PREFIX}{name}"), Some(record)));
+        let news = (last != Some(&record))
+            .then(|| (format!("{FOLLOWED_PREFIX}{name}"), Some(record.clone())));
         let Some(copy) = copy else {
             self.records.extend(news);
             // The old topic may have been set aside since this round has read the link.
             let kept = run.stored().and_then(|mut link| link.kept.remove(name));
             let kept = kept.and_then(|json| serde_json::from_str::<Keys>(&json).ok());
-            wanted.extend(kept.unwrap_or_default());
-            wanted.insert(MIRROR_OF.to_owned(), mark(&self.link.name, topic.id));
-            let new = topics::new_topic(name, topic.count(), -1, &Vec::from_iter(wanted));
+            let kept = kept.unwrap_or_default();
+            let own = follow::own(&kept, "");
+            let mut first = follow::first_settings(&wanted, kept, &own);
+            if run.node.lists_own_keys() {
+                first.insert(OWN_KEYS.to_owned(), own);
+            }
+            first.insert(MIRROR_OF.to_owned(), mark(&self.link.name, topic.id));
+            let new = topics::new_topic(name, topic.count(), -1, &Vec::from_iter(first));
             return Ok(Some(new));
         };
         if self.link.kept.contains_key(name) {
@@ -337,10 +349,13 @@ impl MetadataSync<'_> {
         if copy.leaders.len() < topic.partitions.len() {
             run.write(|| topics::add_partitions(here, name, topic.count(), false))?;
         }
-        let own = follow::own(&copy.settings, last.map_or("", String::as_str));
-        wanted.extend(own.map(|(key, value)| (key.clone(), value.clone())));
-        let changed = follow::changes(&copy.settings, &wanted);
+        let own = follow::own(&copy.settings, last.unwrap_or(&record));
+        let mut changed = follow::changes(&copy.settings, &wanted, &own);
+        if run.node.lists_own_keys() && !copy.settings.contains_key(OWN_KEYS) {
+            changed.insert(OWN_KEYS.to_owned(), Some(own));
+        }
         if !changed.is_empty() {
+            changed.insert(BY_LINK.to_owned(), None);
             run.write(|| configuration::change(&Resource::Topic(name), &changed, false, here))?;
         }
         self.records.extend(news);

@@ -85,6 +85,14 @@ impl Node for Broker {
         true
     }
 
+    fn lists_own_keys(&self) -> bool {
+        true
+    }
+
+    fn has_tier(&self) -> bool {
+        false
+    }
+
     fn connect(&self) -> Outcome<Cluster> {
         refused()
     }

@@ -7,10 +7,6 @@
 //!   clone of the disks. Here each cluster keeps its metadata and has stores of its own.
 //! - A store loses an object, or an archive is moved. Here the stores only fail, hang and vanish.
 //! - A tier without backups is restored. Here only backups are restored.
-//! - A failback deletes the history, the tier and the settings that the standby lacks. Here no copy
-//!   has a shorter retention than its source, and the deleted topic's archive and table need not
-//!   have its last records.
-//! - A copy's own retention is lost when its source's retention changes; see [`restrict`].
 //! - The last records of a purged topic may be missed without a report. Here only the final cleanup
 //!   purges.
 //! - So may the first records of a mirror whose link is deleted before its first backup. Here only
@@ -22,6 +18,8 @@
 //! - An unclean election loses a transaction marker. Here a topic that allows such elections has no
 //!   transactions, and none is open during a recovery of the quorum.
 //! - The operator's commands are lost in a recovery of the quorum. Here they end before it.
+//! - A copy has a shorter retention than its source. And the archive and the table of a topic that
+//!   a failback has truncated or replaced need not have its earlier records here.
 //! - The cases of [`restrict`].
 //!
 //! The simulator cannot run these:
@@ -35,9 +33,6 @@ use super::scenario::Scenario;
 
 /// Removes the features that a run must not combine with its others.
 pub(super) fn restrict(scenario: &mut Scenario) {
-    if scenario.topics.iter().any(|topic| topic.copy_keeps_all) {
-        scenario.changes_retention = false;
-    }
     // A request that arrives late would change a topic that has another role by then.
     if scenario.failover.is_some() {
         scenario.has_deletions = false;

@@ -67,7 +67,7 @@ pub(crate) struct Topic {
     pub(crate) is_compacted: bool,
     /// The time after which compaction may remove a tombstone.
     pub(crate) tombstones_ms: Option<i64>,
-    /// Whether the topic is tiered in the east. A link does not copy that.
+    /// Whether the topic is tiered in the east. Its copy is then tiered too.
     pub(crate) is_tiered: bool,
     pub(crate) allows_unclean: bool,
     pub(crate) is_linked: bool,

@@ -10,6 +10,7 @@ use ottla_platform::sleep;
 use ottla_protocol::types::TopicId;
 
 use super::reads::find_topic_id;
+use super::restores::topic_names;
 use super::{Operator, addresses};
 use crate::cluster::copies::oracle::{Finding, Side, Verdict};
 use crate::cluster::copies::scenario::Failover;
@@ -123,9 +124,10 @@ impl Operator {
         // During the faults, a broker may answer from old metadata.
         self.wait(|shared| shared.phase() == Phase::Healed);
         sleep(METADATA_DELAY);
+        let names = self.until(|it| Ok(topic_names(&mut it.connect(Side::East)?)?))?;
         for (name, id) in self.until(Operator::ids_in_east)? {
-            if before[name] != id {
-                self.note(format!("the failback has replaced {name}"));
+            if before[name] != id || names.contains(&format!("set-aside-1.{name}")) {
+                self.note(format!("the failback has truncated or replaced {name}"));
                 self.shared.oracle.lock().events.replaced.insert(name);
                 self.shared.count("topics set aside", 1);
             }

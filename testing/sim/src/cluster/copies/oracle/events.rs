@@ -37,7 +37,7 @@ pub(crate) struct Events {
     pub(crate) left_behind: BTreeMap<Place, Range<i64>>,
     /// The duration of the failback. It ends at `i64::MAX` while the failback is running.
     pub(crate) failback_ms: Option<Range<i64>>,
-    /// The topics that the failback has deleted in the east, to copy them again.
+    /// The topics that the failback has truncated in the east, or deleted to copy them again.
     pub(crate) replaced: BTreeSet<&'static str>,
     pub(crate) has_acknowledged_losses: bool,
 }

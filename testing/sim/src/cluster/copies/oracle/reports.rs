@@ -166,7 +166,9 @@ impl Oracle {
         let topic = self.find_topic(name).unwrap_or_default();
         let may_stop = match copy {
             CopyKind::Archive | CopyKind::Tier => false,
-            CopyKind::Table => events.is_unclean(health.side, name),
+            CopyKind::Table => {
+                events.is_unclean(health.side, name) || events.is_replaced(health.side, name)
+            }
             // A compaction that removes tombstones also removes transaction markers.
             CopyKind::Link => {
                 events.is_unclean_anywhere(name)
