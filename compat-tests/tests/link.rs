@@ -1459,6 +1459,34 @@ fn a_failback_truncates_the_tier_and_keeps_older_records_and_settings() -> Resul
 }
 
 #[test]
+fn a_failback_brings_back_the_values_that_diverging_records_have_compacted_away() -> Result<()> {
+    let old = Broker::start_ours(|it| quick(it).with("log.cleaner.backoff.ms", 100))?;
+    let new = Broker::start_ours(quick)?;
+    let (a, b) = (old.bootstrap(), new.bootstrap());
+    ottla(
+        a,
+        "topic create t -p 1; produce t -k k first; produce t -k j shared",
+    )?;
+    ottla(
+        b,
+        &format!("link create out --from {a} --topics t; link promote out"),
+    )?;
+    let keys =
+        "--set cleanup.policy=compact --set min.cleanable.dirty.ratio=0 --set segment.ms=100";
+    ottla(a, &format!("topic config t {keys}; produce t -k k late"))?;
+    eventually(|| {
+        ottla(a, "produce t -k other x")?;
+        ensure!(!values(a, "t")?.contains("first"));
+        Ok(())
+    })?;
+    ottla(
+        a,
+        &format!("link create back --from {b} --topics t --set-aside"),
+    )?;
+    soon_says(a, "consume t -e", "first\nshared")
+}
+
+#[test]
 fn a_copy_is_tiered_like_its_source_and_keeps_a_key_that_equals_the_sources() -> Result<()> {
     let stores = [tempfile::tempdir()?, tempfile::tempdir()?];
     let source = Broker::start_ours(|it| with_tier(quick(it), stores[0].path().display()))?;

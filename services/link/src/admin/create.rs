@@ -230,7 +230,7 @@ fn begin(
         let id = clusters.theirs.topics[&topic.name].id;
         if topic.objections.is_empty() {
             clusters.resume(topic, mark(&link.name, id))?;
-        } else if clusters.keeps(topic) {
+        } else if clusters.keeps(topic)? {
             clusters.truncate(topic, &link.name)?;
             clusters.resume(topic, mark(&link.name, id))?;
         } else {

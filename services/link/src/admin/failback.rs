@@ -214,8 +214,7 @@ impl ClusterPair<'_> {
         configuration::change(&Resource::Topic(name), &changed, false, self.here)?;
         if is_ordinary && was_written {
             self.here.log_notice(&format!(
-                "topic \"{name}\" keeps its settings; `ottla topic config {name} --reset \
-                 {OWN_KEYS}` makes it follow the source's, and the source's deletions"
+                "topic \"{name}\" keeps its settings, and does not follow the source's deletions"
             ));
         }
         Ok(())
@@ -233,11 +232,29 @@ impl ClusterPair<'_> {
 
     /// Whether a diverged topic is truncated. Otherwise it is replaced. A topic cannot give up
     /// partitions, and the registry never reads offsets again.
-    pub(super) fn keeps(&self, topic: &Existing) -> bool {
-        self.can_truncate
+    pub(super) fn keeps(&mut self, topic: &Existing) -> Outcome<bool> {
+        Ok(self.can_truncate
             && topic.name != SCHEMAS_TOPIC
             && topic.parts.len() <= self.theirs.topics[&topic.name].partitions.len()
             && topic.parts.iter().any(|part| part.kept_to > 0)
+            && !self.has_compacted_tail(topic)?)
+    }
+
+    /// Whether compaction may have removed older records because of the diverging ones. Only the
+    /// source has those older records then.
+    fn has_compacted_tail(&mut self, topic: &Existing) -> Outcome<bool> {
+        for (index, part) in (0..).zip(&topic.parts) {
+            if part.kept_to > 0 {
+                let tail = fetch(self.here, &(topic.name.clone(), index), part.kept_to)?;
+                if tail
+                    .compaction()
+                    .is_some_and(|(below, _)| below > part.kept_to)
+                {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
     }
 
     /// Moves the topic's diverging records to a new topic, and removes them from its logs.
@@ -252,6 +269,11 @@ impl ClusterPair<'_> {
             }
         }
         truncate::rewind_groups(self.here, &ends)?;
+        if self.has_compacted_tail(topic)? {
+            let what = format!("topic \"{name}\" was compacted while its records were set aside");
+            let error = Error::new(Reason::LinkTopicInUse, ErrorKind::Conflict, what);
+            return Err(error.hint("run the command again"));
+        }
         truncate::request(self.here, link, self.ours.topics[name].id, &ends)?;
         for (at, end) in &ends {
             let mut backoff = Backoff::within(self.here.timeout());
