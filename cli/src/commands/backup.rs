@@ -11,6 +11,7 @@ use crate::fault::{Exit, Fault, Outcome};
 mod create;
 mod list;
 mod prune;
+mod repair;
 mod restore;
 mod take_over;
 mod verify;
@@ -24,6 +25,8 @@ pub(crate) enum BackupCommand {
     List(list::ListArgs),
     /// Read a whole archive and report damaged or missing data; needs no cluster
     Verify(verify::VerifyArgs),
+    /// Rebuild an archive's marker, identity and tier indexes, and replace its lost objects
+    Repair(repair::RepairArgs),
     /// Restore a cluster, or some topics, to a point in time
     Restore(restore::RestoreArgs),
     /// Remove old backups and the objects that only they use; needs no cluster
@@ -48,6 +51,7 @@ pub(crate) fn run(command: &BackupCommand, client: &ClientArgs) -> Outcome {
         BackupCommand::Create(args) => create::run(args, client),
         BackupCommand::List(args) => list::run(args, client),
         BackupCommand::Verify(args) => verify::run(args, client),
+        BackupCommand::Repair(args) => repair::run(args, client),
         BackupCommand::Restore(args) => restore::run(args, client),
         BackupCommand::Prune(args) => prune::run(args, client),
         BackupCommand::TakeOver => take_over::run(client),

@@ -113,6 +113,8 @@ reasons! {
     AmbiguousBranch = "E2204",
     UnknownBranch = "E2205",
     BranchInUse = "E2206",
+    RepairIncomplete = "E2208",
+    RepairRefused = "E2209",
     StateNotArchived = "E2090",
     UnknownArchivedTopic = "E2091",
     TooFewPartitions = "E2093",

@@ -13,6 +13,7 @@ pub mod format;
 mod names;
 mod parallel;
 pub mod prune;
+pub mod repair;
 pub mod restore;
 pub mod settings;
 pub mod verify;

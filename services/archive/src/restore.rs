@@ -23,7 +23,7 @@ use ottla_client::error::Outcome;
 use crate::catalog::Catalog;
 use crate::format::left_out;
 use plan::Plan;
-use source::Source;
+use source::Tiers;
 pub use steps::{Event, execute};
 use target::Target;
 
@@ -71,7 +71,7 @@ pub fn prepare(
     request: &RestoreRequest,
     now_ms: i64,
 ) -> Outcome<Plan> {
-    let newest = catalog.newest()?;
+    let (tiers, newest) = Tiers::find(catalog, request, now_ms)?;
     let target = Target::of(cluster, request.is_whole())?;
     let choice =
         choice::choose(catalog, &newest.topics, &target, request).map_err(|mut error| {
@@ -81,7 +81,7 @@ pub fn prepare(
             error.why = (!lines.is_empty()).then(|| lines.join("\n"));
             error
         })?;
-    let source = Source::read(catalog, choice, request)?;
+    let source = tiers.read(catalog, choice, request)?;
     let mut plan = Plan::new(source, &target, request, now_ms);
     if cluster.metadata(Some(&[]), false)?.cluster_id.as_deref() != Some(catalog.cluster_id()) {
         plan.notes.extend(schemas::warning(catalog, &plan.topics)?);

@@ -33,6 +33,9 @@ pub type Groups = BTreeMap<String, Vec<Position>>;
 #[serde(default)]
 pub struct Settings {
     pub topics: BTreeMap<String, TopicSettings>,
+    /// The tiered topics that the backup excludes. A restore reads them from their tiers.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub tiers: BTreeMap<String, TopicSettings>,
     /// Whether the cluster-wide settings were requested.
     pub is_whole: bool,
     /// The dynamic configuration that applies to all brokers.
@@ -79,6 +82,16 @@ pub(crate) fn is_tiered(configs: &Configs) -> bool {
     value.is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
 }
 
+/// Returns those of the topics that have tiered storage turned on.
+pub(crate) fn tiered_among(cluster: &mut Cluster, topics: &[String]) -> Vec<String> {
+    if topics.is_empty() {
+        return Vec::new();
+    }
+    let mut values = cluster.topics_config(topics, "remote.storage.enable");
+    values.retain(|_, value| value.trim().eq_ignore_ascii_case("true"));
+    values.into_keys().collect()
+}
+
 impl TopicSettings {
     pub(crate) fn get(&self, key: &str) -> Option<&String> {
         self.configs.get(key).or_else(|| self.inherited.get(key))
@@ -120,6 +133,17 @@ impl Settings {
             settings.lack("settings of some groups", &error.what);
         }
         Ok(settings)
+    }
+
+    /// Reads the settings of the tiered ones among the topics that the backup excludes.
+    pub(crate) fn read_tiers(&mut self, cluster: &mut Cluster, excluded: &[String]) -> Outcome {
+        let tiered = tiered_among(cluster, excluded);
+        if !tiered.is_empty() {
+            let mut read = Settings::default();
+            read.read_topics(cluster, &tiered)?;
+            self.tiers = read.topics;
+        }
+        Ok(())
     }
 
     /// Returns whether the backup has positions of this group.

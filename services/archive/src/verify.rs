@@ -423,6 +423,21 @@ fn judge_all(
     Ok(verdicts)
 }
 
+/// Reads the objects of a partition, and updates their damage notes.
+pub(crate) fn note_damage(catalog: &Catalog, of: (TopicId, i32)) -> Outcome {
+    let mut names = catalog.names(of, None)?;
+    let mut report = Report::default();
+    read_objects(
+        catalog,
+        of,
+        &mut names,
+        &|_| {},
+        &mut BTreeSet::new(),
+        &mut report,
+    )?;
+    report.unnoted.map_or(Ok(()), Err)
+}
+
 /// Reads one object, and returns whether it is there and damaged.
 pub(crate) fn is_damaged(catalog: &Catalog, object: &Object) -> Outcome<bool> {
     Ok(matches!(judge(catalog, object)?, Verdict::Damaged(_)))

@@ -126,6 +126,8 @@ impl Goal {
         let mut topics = cluster.metadata(None, false)?.topics;
         let earlier_ids = ids_of(&topics);
         let hidden_ids = whole.then(|| hidden_ids(cluster)).flatten();
+        let all = topics.iter().map(|topic| name_of(topic).to_owned());
+        let excluded = Vec::from_iter(all.filter(|it| whole && is_archived(it) && !wanted(it)));
         topics.retain(|topic| is_archived(name_of(topic)) && wanted(name_of(topic)));
         let names = Vec::from_iter(topics.iter().map(|topic| name_of(topic).to_owned()));
         let ids = ids_of(&topics);
@@ -133,6 +135,7 @@ impl Goal {
         // Read the settings before the end offsets, so that no committed offset lies beyond an end
         // offset.
         goal.manifest.settings = Settings::of(cluster, &names, whole)?;
+        goal.manifest.settings.read_tiers(cluster, &excluded)?;
         let horizon = Horizon::now(&mut Remote::new(cluster), &|topic| ids.contains(&topic.id));
         let horizon = horizon.map_err(|error| match error {
             StateError::NotServed => Error::new(

@@ -2,6 +2,7 @@
 
 mod positions;
 mod share_state;
+mod unarchived;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -20,6 +21,7 @@ use crate::catalog::{Catalog, Cause, Object, Part};
 use crate::format::{Manifest, Topic, batches, left_out};
 use crate::parallel::on_threads;
 use crate::settings::{Configs, Groups, Settings, TopicSettings};
+pub(super) use unarchived::Tiers;
 
 /// How many backups are searched, in each direction, for one that has the settings.
 const BACKUPS_MAX: usize = 200;
@@ -216,11 +218,7 @@ impl Backups<'_> {
 }
 
 impl Source {
-    pub(super) fn read(
-        catalog: &Catalog,
-        choice: Choice,
-        request: &RestoreRequest,
-    ) -> Outcome<Source> {
+    fn read(catalog: &Catalog, choice: Choice, request: &RestoreRequest) -> Outcome<Source> {
         let time_ms = choice.time_ms;
         let mut source = Source {
             time_ms,

@@ -1,0 +1,155 @@
+//! Writes an archive's identity file and the brokers' marker again.
+//!
+//! Both files are guards, against a foreign location and against a mount that is gone. They are
+//! therefore written only where the other objects prove whose archive it is.
+
+use std::collections::BTreeSet;
+
+use ottla_client::cluster::Cluster;
+use ottla_client::cluster::offsets::EARLIEST;
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_store::{Marker, Store};
+use serde_json::Value;
+
+use super::{Live, Report};
+use crate::catalog::{Catalog, folder};
+use crate::format::{Manifest, Name, SIZE_BYTES_MAX};
+
+/// How many of a branch's newest manifests are tried.
+const MANIFESTS_MAX: usize = 20;
+
+/// Opens the archive, which must be that of the cluster. A lost identity file is written first.
+pub(super) fn open(
+    store: Store,
+    mut cluster: Option<&mut Cluster>,
+    all: &[Live],
+    report: &mut Report,
+) -> Outcome<Catalog> {
+    let own_id = match cluster.as_deref_mut() {
+        Some(cluster) => cluster.metadata(Some(&[]), false)?.cluster_id,
+        None => None,
+    };
+    let own_id = own_id.map(|id| id.to_string());
+    let catalog = match Catalog::open(store.clone()) {
+        Err(error) if error.reason == Reason::ForeignArchive => {
+            let newest = newest_manifest(&store)?;
+            let mut id = newest.as_ref().map(|(id, _)| id.clone());
+            if let (None, Some(cluster)) = (&id, cluster)
+                && has_start_of_a_log(&store, cluster, all)?
+            {
+                id.clone_from(&own_id);
+            }
+            let Some(id) = id else {
+                return Err(error.hint(
+                    "no backup and no first record of this cluster is there, so nothing was \
+                     written; check the URL and the mount",
+                ));
+            };
+            if own_id.as_ref().is_some_and(|own| *own != id) {
+                let what = format!("{} is the archive of cluster {id:?}", store.url());
+                return Err(
+                    Error::new(Reason::ForeignArchive, ErrorKind::Conflict, what)
+                        .hint("--no-cluster repairs the archive of another cluster"),
+                );
+            }
+            Catalog::write_identity(&store, &id)?;
+            let catalog = Catalog::open(store)?;
+            let marks = newest.iter().flat_map(|(_, it)| &it.topics);
+            let mut marks = marks.flat_map(|topic| &topic.partitions);
+            if marks.any(|it| it.base.replaces_ms > 0) {
+                catalog.allow_bases()?;
+            }
+            report.add(None, "wrote the archive's identity");
+            catalog
+        }
+        other => other?,
+    };
+    if let Some(id) = own_id {
+        let checked = catalog.check(&id);
+        checked.map_err(|it| it.hint("--no-cluster repairs the archive of another cluster"))?;
+    }
+    Ok(catalog)
+}
+
+/// Returns the last intact manifest of the last branch that has one, and its cluster's id.
+fn newest_manifest(store: &Store) -> Outcome<Option<(String, Manifest)>> {
+    let branches = store.list("branches", None)?.into_iter();
+    let mut numbers = Vec::from_iter(branches.filter_map(|name| name.parse::<u16>().ok()));
+    numbers.sort_unstable();
+    let tops = numbers.iter().rev();
+    let tops = tops.map(|number| format!("branches/{number}/manifests"));
+    for top in tops.chain(["manifests".to_owned()]) {
+        for day in store.list(&top, None)?.iter().rev().take(MANIFESTS_MAX) {
+            let names = store.list(&format!("{top}/{day}"), None)?;
+            for name in names.iter().rev().take(MANIFESTS_MAX) {
+                let bytes = store.get(&format!("{top}/{day}/{name}"), SIZE_BYTES_MAX)?;
+                if let Some(found) = bytes.and_then(|bytes| decode(name, &bytes)) {
+                    return Ok(Some(found));
+                }
+            }
+        }
+    }
+    Ok(None)
+}
+
+fn decode(name: &str, bytes: &[u8]) -> Option<(String, Manifest)> {
+    let time_ms = name.strip_suffix(".json")?.parse().ok()?;
+    let envelope: Value = serde_json::from_slice(bytes).ok()?;
+    let id = envelope["cluster_id"].as_str()?;
+    Some((id.to_owned(), Manifest::decode(bytes, id, time_ms).ok()?))
+}
+
+/// Whether the store has the first record of a log. The writes that end below a lost mount leave
+/// only later records.
+fn has_start_of_a_log(store: &Store, cluster: &mut Cluster, all: &[Live]) -> Outcome<bool> {
+    let leaders = cluster.leaders(&all.iter().map(|it| it.at.0.clone()).collect())?;
+    let partitions = BTreeSet::from_iter(leaders.keys().cloned());
+    let starts = cluster.list_offsets_at(&leaders, &partitions, EARLIEST)?;
+    for live in all {
+        let Some(start) = starts.get(&live.at) else {
+            continue;
+        };
+        let texts = store.list(&folder(live.of()), None)?;
+        let mut names = texts.iter().filter_map(|text| Name::parse(text));
+        if names.any(|name| name.size_bytes().is_some() && name.offsets.contains(start)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns whether the brokers write to this archive, and writes their marker if it is lost.
+pub(super) fn restore_marker(
+    catalog: &Catalog,
+    cluster: &mut Cluster,
+    report: &mut Report,
+) -> Outcome<bool> {
+    let broker = cluster.broker_ids()?.first().copied().unwrap_or_default();
+    let id = cluster.broker_config(broker, "ottla.archive.id")?;
+    let Some(id) = id.filter(|id| !id.is_empty()) else {
+        return Ok(false);
+    };
+    let marker = Marker::archive(&id);
+    if catalog.store.get(&marker.path(), 1)?.is_some() {
+        return Ok(true);
+    }
+    // A second archive of the same cluster must not get the marker.
+    let url = cluster.broker_config(broker, "ottla.archive.url")?;
+    let url = url.unwrap_or_default();
+    if location(&url) != location(catalog.url()) {
+        report.notes.push(format!(
+            "no marker and no tier is repaired, because the brokers write to {}",
+            location(&url)
+        ));
+        return Ok(false);
+    }
+    marker.create(&catalog.store)?;
+    report.add(None, "wrote the brokers' marker");
+    Ok(true)
+}
+
+fn location(url: &str) -> &str {
+    let url = url.split('?').next().unwrap_or(url);
+    let url = url.strip_prefix("file://").unwrap_or(url);
+    url.trim_end_matches('/')
+}
