@@ -3,6 +3,7 @@
 //! reported.
 
 mod health;
+mod owner;
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::cluster::Cluster;

@@ -125,3 +125,14 @@ tests:
           - { labels: '{alertname="OttlaStoreNotConfigured"}', value: 1 }
           - { labels: '{alertname="OttlaHoldsUnreleased"}', value: 1 }
           - { labels: '{alertname="OttlaHoldsUnserved"}', value: 1 }
+  - interval: 1m
+    input_series:
+      - { series: 'ottla_health_problems{problem="store_conflict"}', values: 0x5 1x55 }
+      - { series: 'ottla_health_problems{problem="store_ignores_conditions"}', values: 0x5 1x55 }
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 4m, exp_samples: [] }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 55m
+        exp_samples:
+          - { labels: '{alertname="OttlaStoreDisputed"}', value: 1 }
+          - { labels: '{alertname="OttlaStoreIgnoresConditions"}', value: 1 }

@@ -185,6 +185,19 @@ groups:
         annotations:
           summary: "A copy lacks records for good: {{ $labels.problem }}"
           runbook: "`ottla cluster health` names the partitions and offsets. Remove the cause, then run `ottla cluster acknowledge-losses`."
+      - alert: OttlaStoreDisputed
+        expr: max by (job) (ottla_health_problems{problem=~"store_not_owned|store_conflict"}) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "Another cluster owns the archive or the tables, or writes to them too"
+          runbook: "`ottla cluster health` names the store. Stop the cluster that is a copy, and run `ottla backup take-over` on the one that stays."
+      - alert: OttlaStoreIgnoresConditions
+        expr: max by (job) (ottla_health_problems{problem="store_ignores_conditions"}) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "A store does not enforce conditional writes"
+          runbook: "Backups and tiers work there. Keep tables in another store, and never start a clone of the cluster with this one."
       - alert: OttlaStoreNotConfigured
         expr: ottla_health_problems{problem="store_not_configured"} > 0
         for: 30m

@@ -647,6 +647,28 @@ fn incremental_changes_are_made_over_what_is_set() {
 }
 
 #[test]
+fn a_swap_changes_a_key_only_if_it_has_the_expected_value() {
+    let mut cluster = Cluster::with_brokers(1);
+    cluster.create(topic("t")).unwrap();
+    let refused = || (0, Err(AlterConfigsError::UnexpectedValue));
+    for (expected, value, outcome) in [
+        (None, "1", (1, Ok(()))),
+        (None, "2", refused()),
+        (Some("1"), "3", (1, Ok(()))),
+        (Some("1"), "4", refused()),
+    ] {
+        let change = ConfigChange::Swap {
+            name: Arc::from("key"),
+            expected: expected.map(Arc::from),
+            value: Arc::from(value),
+        };
+        let resource = ConfigResource::Topic(Arc::from("t"));
+        assert_eq!(cluster.alter(resource, change), outcome);
+    }
+    assert_eq!(cluster.config("t", "key"), Some("3"));
+}
+
+#[test]
 fn replacing_a_configuration_removes_what_is_not_named() {
     let mut cluster = Cluster::with_brokers(1);
     cluster.create(topic("t")).unwrap();

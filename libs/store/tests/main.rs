@@ -5,3 +5,4 @@ mod buckets;
 mod contract;
 mod deadlines;
 mod faults;
+mod owner;

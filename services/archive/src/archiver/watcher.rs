@@ -58,6 +58,10 @@ impl Watcher {
     fn poll(&mut self, view: &View, context: &Context) -> Outcome<Next> {
         let known = &mut self.known;
         let Some(id) = &view.archive_id else {
+            // The owner's job is finding out whether the location is another cluster's archive.
+            if view.standing == Standing::Unknown {
+                return Ok(Next::Idle(POLL_INTERVAL_MIN));
+            }
             self.first_check = None;
             known.initializer.step(&self.shared, view)?;
             return Ok(Next::Idle(self.poll_interval));
