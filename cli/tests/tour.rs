@@ -9,7 +9,7 @@
 //! between two blocks is a step that readers do not see, such as a wait; it must print nothing.
 
 use ottla_testkit::needs::{
-    CURL, JQ, KCAT, Need, OPENSSL, PROMETHEUS, PYTHON_CLIENTS, SQLITE, have,
+    CURL, JQ, KCAT, Need, OPENSSL, PROMETHEUS, PYTHON_CLIENTS, S3_SERVER, SQLITE, have,
 };
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,6 +18,7 @@ use regex::Regex;
 
 use ottla_testkit::dev::Broker;
 use ottla_testkit::ports::free_ports;
+use ottla_testkit::s3::{S3, SECRET};
 
 use crate::{OTTLA, free_port};
 
@@ -37,6 +38,7 @@ macro_rules! pages {
 pages! {
     readme: "README.md" with_broker;
     operate_backup: "docs/operate/backup.md" with_broker;
+    operate_disaster_recovery: "docs/operate/disaster-recovery.md" with_bucket;
     operate_disks: "docs/operate/disks.md" with_broker;
     operate_durability: "docs/operate/durability.md" with_broker;
     operate_links: "docs/operate/links.md" with_broker;
@@ -198,6 +200,23 @@ fn with_settings(steps: &[Step], settings: &[&str]) {
 
 /// Runs a page that starts a cluster of three brokers itself.
 fn without_broker(steps: &[Step]) {
+    with_own_cluster(steps, str::to_owned);
+}
+
+/// Like `without_broker`, with an S3 server.
+fn with_bucket(steps: &[Step]) {
+    if !have(&[S3_SERVER, CURL]) {
+        return;
+    }
+    let s3 = S3::begin().unwrap();
+    s3.wait_until_ready().unwrap();
+    with_own_cluster(steps, |text| {
+        text.replace("localhost:8333", &format!("127.0.0.1:{}", s3.port))
+            .replace("drill-secret", SECRET)
+    });
+}
+
+fn with_own_cluster(steps: &[Step], adapt: impl Fn(&str) -> String) {
     let directory = tempfile::tempdir().unwrap();
     // A controller listens on the port after that of its broker.
     let port = free_ports(&[0, 1, 100, 101, 200, 201]).unwrap();
@@ -206,7 +225,7 @@ fn without_broker(steps: &[Step]) {
     let start = "ottla dev --brokers 3";
     let on_ports = format!("{start} --port {port} --http-port {http} --registry-port {registry}");
     execute(steps, directory.path(), |text| {
-        let mut text = text.replace(start, &on_ports);
+        let mut text = adapt(text).replace(start, &on_ports);
         for (shown, used) in [(9092, port), (8080, http)] {
             for offset in [0, 100, 200] {
                 let address = |first: u16| format!("localhost:{}", first + offset);

@@ -55,8 +55,6 @@ impl TierReads {
 pub struct Attachment {
     /// The id of the lost topic, which its objects name.
     pub topic_id: TopicId,
-    /// The branch that owns the store in which the restore has found the objects.
-    pub branch: u16,
     /// The highest leader epoch that the lost topic is known to have had.
     pub last_epoch: LeaderEpoch,
     /// One tier for each partition.

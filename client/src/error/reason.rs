@@ -110,6 +110,7 @@ reasons! {
     RestoreTopicExists = "E2067",
     RestoreGroupActive = "E2068",
     RestoreRecordsMissing = "E2069",
+    AttachRefused = "E2212",
     AmbiguousBranch = "E2204",
     UnknownBranch = "E2205",
     BranchInUse = "E2206",

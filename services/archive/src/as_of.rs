@@ -13,6 +13,7 @@ mod backups;
 mod cache;
 mod cut;
 mod log;
+mod preload;
 mod reading;
 mod served;
 mod times;

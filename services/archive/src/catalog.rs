@@ -3,9 +3,11 @@
 //!
 //! A catalog shows the backups and the objects of one branch (`branches.rs`).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_protocol::types::TopicId;
 use ottla_store::owner::{self, Branch, Record};
 use ottla_store::{MarkerKind, Store};
 use serde_json::{Value, json};
@@ -26,6 +28,9 @@ pub(crate) use restored::Restored;
 
 const IDENTITY: &str = "ottla-archive.json";
 
+/// For partitions and their generations, the offsets at which the lists of their parts begin.
+pub(crate) type Floors = BTreeMap<((TopicId, i32), u32), i64>;
+
 #[derive(Clone)]
 pub struct Catalog {
     pub(crate) store: Store,
@@ -33,6 +38,7 @@ pub struct Catalog {
     branch: Branch,
     /// The newest owner record when the archive was opened.
     owner: Option<Arc<Record>>,
+    floors: Arc<Floors>,
 }
 
 /// Returns `None` if the result failed because the file that was read is damaged or missing.
@@ -99,6 +105,7 @@ impl Catalog {
                     cluster_id: id.into(),
                     branch: owner.as_ref().map_or(Branch::FIRST, |record| record.owner),
                     owner: owner.map(Arc::new),
+                    floors: Arc::default(),
                 })
             }
             _ => Err(foreign(format!("its {IDENTITY} is damaged")).hint(
@@ -159,6 +166,14 @@ impl Catalog {
     pub(crate) fn reusing_memory(&self) -> Catalog {
         Catalog {
             store: self.store.reusing_memory(),
+            ..self.clone()
+        }
+    }
+
+    /// Returns a catalog for a reader that knows the records below the floors from elsewhere.
+    pub(crate) fn above(&self, floors: Floors) -> Catalog {
+        Catalog {
+            floors: Arc::new(floors),
             ..self.clone()
         }
     }

@@ -8,6 +8,8 @@ use ottla_client::error::Outcome;
 
 /// The number of concurrent requests per job.
 pub(crate) const PARALLEL: usize = 4;
+/// The number of concurrent requests of a command for heads and small objects.
+pub(crate) const SMALL_READS: usize = 64;
 
 pub(crate) fn in_parallel<I: Sync, T: Send>(
     items: &[I],

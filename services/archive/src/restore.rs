@@ -4,6 +4,7 @@
 //! and [`execute`] writes. A restore keeps no progress file: the progress of an interrupted restore
 //! is read from the cluster.
 
+pub mod attach;
 pub mod branch;
 pub mod choice;
 mod copy;
@@ -22,6 +23,8 @@ use ottla_client::error::Outcome;
 
 use crate::catalog::Catalog;
 use crate::format::left_out;
+use crate::settings::is_tiered;
+use attach::LostTiers;
 use plan::Plan;
 use source::Tiers;
 pub use steps::{Event, execute};
@@ -48,6 +51,9 @@ pub struct RestoreRequest {
     pub all_records: bool,
     pub keep_retention: bool,
     pub allow_missing: bool,
+    /// Tiered topics read their old records in place. They must keep their names, and
+    /// `all_records` must be false.
+    pub attach: bool,
     /// The number of partitions that are restored concurrently.
     pub parallel: usize,
 }
@@ -81,8 +87,23 @@ pub fn prepare(
             error.why = (!lines.is_empty()).then(|| lines.join("\n"));
             error
         })?;
-    let source = tiers.read(catalog, choice, request)?;
-    let mut plan = Plan::new(source, &target, request, now_ms);
+    let mut plan = if request.attach {
+        let mut lost = LostTiers::find(catalog, cluster, &choice)?;
+        let mut source = tiers.read(&catalog.above(lost.floors()), choice, request)?;
+        lost.join(catalog, &mut source, request.parallel)?;
+        let mut plan = Plan::new(source, &target, request, now_ms);
+        for topic in plan.topics.iter_mut().filter(|it| is_tiered(&it.configs)) {
+            let (attached, note) = lost.take(&topic.source).unzip();
+            topic.attached = attached;
+            plan.notes.extend(note);
+        }
+        plan.obstacles
+            .extend(steps::attach(cluster, None, &plan.topics)?);
+        plan
+    } else {
+        let source = tiers.read(catalog, choice, request)?;
+        Plan::new(source, &target, request, now_ms)
+    };
     if cluster.metadata(Some(&[]), false)?.cluster_id.as_deref() != Some(catalog.cluster_id()) {
         plan.notes.extend(schemas::warning(catalog, &plan.topics)?);
     }

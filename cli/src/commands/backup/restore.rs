@@ -69,6 +69,10 @@ pub(crate) struct RestoreArgs {
     /// Skip data that is missing from the archive, report it, and exit with code 7
     #[arg(long)]
     allow_missing: bool,
+    /// Let tiered topics read their old records in place instead of copying them; needs `ottla
+    /// backup take-over` first
+    #[arg(long, conflicts_with_all = ["rename", "suffix", "all_records"])]
+    attach: bool,
     /// Partitions to restore in parallel; each needs about 100 MiB of memory
     #[arg(long, value_name = "N", default_value_t = 4,
           value_parser = clap::value_parser!(u8).range(1..=64))]
@@ -117,6 +121,7 @@ impl RestoreArgs {
             all_records: self.all_records,
             keep_retention: self.keep_retention,
             allow_missing: self.allow_missing,
+            attach: self.attach,
             parallel: self.parallel.into(),
         })
     }
@@ -201,6 +206,7 @@ fn show(plan: &Plan, output: OutputFormat) {
         let logs = &topic.source.logs;
         let offsets = logs.iter().map(|log| log.offsets.end - log.offsets.start);
         let action = match topic.stage {
+            Stage::New if topic.attached.is_some() => "attach",
             Stage::New => "create",
             Stage::Begun | Stage::Filled => "resume",
             Stage::InTheWay => "refuse",

@@ -23,7 +23,6 @@ fn request(name: &str, last_epoch: LeaderEpoch) -> AttachTopic {
         },
         attachment: Attachment {
             topic_id: TopicId(Uuid::from_u128(77)),
-            branch: 1,
             last_epoch,
             tiers: vec![tier],
         },
@@ -42,15 +41,11 @@ fn attach(cluster: &mut Cluster, request: AttachTopic) -> Result<TopicId, String
     result.map(|it| it.topic_id).map_err(|it| it.to_string())
 }
 
-fn taken_over() -> Cluster {
-    Cluster::with_brokers(3)
-}
-
 #[test]
 fn an_attached_topic_has_the_lost_id_its_tier_and_a_later_epoch_of_a_mirror() {
     let released = LeaderEpoch::FIRST_OF_MIRROR.of_other_kind().unwrap();
     for last in [LeaderEpoch(-1), LeaderEpoch::FIRST_OF_MIRROR, released] {
-        let mut cluster = taken_over();
+        let mut cluster = Cluster::with_brokers(3);
         let request = request("a", last);
         let dry_run = AttachTopic {
             validate_only: true,
@@ -69,7 +64,7 @@ fn an_attached_topic_has_the_lost_id_its_tier_and_a_later_epoch_of_a_mirror() {
 
 #[test]
 fn objects_that_a_topic_uses_and_malformed_requests_are_refused() {
-    let mut cluster = taken_over();
+    let mut cluster = Cluster::with_brokers(3);
     let mut ordinary = request("a", LeaderEpoch(0));
     ordinary.topic.configs.clear();
     let mut short = request("a", LeaderEpoch(0));

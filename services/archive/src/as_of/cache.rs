@@ -10,7 +10,7 @@ use ottla_protocol::types::TopicId;
 use ottla_storage::log::{Span, WindowBound};
 use parking_lot::Mutex;
 
-use crate::catalog::{Catalog, Object, Part, arrange, unless_damaged};
+use crate::catalog::{Catalog, Object, Part, unless_damaged};
 use crate::format::{PartitionOffsets, Piece};
 
 /// The size of the cache outside a broker.
@@ -45,7 +45,7 @@ impl ObjectCache {
         }
     }
 
-    /// Returns parts that cover every offset from 0 to the end offset in `marks`.
+    /// Returns parts that cover every offset from the catalog's floor to the end in `marks`.
     pub(super) fn parts(
         &self,
         of: (TopicId, i32),
@@ -55,12 +55,11 @@ impl ObjectCache {
             generation, end, ..
         } = *marks;
         self.listings.get(format!("{of:?} {generation} {end}"), || {
-            let names = if end > 0 {
-                self.catalog.names(of, None)?
+            let mut parts = if end > 0 {
+                self.catalog.arranged(of, generation, end)?
             } else {
                 Vec::new()
             };
-            let mut parts = arrange(of, &names, generation, 0..end);
             parts.retain(|part| part.offsets().start < end);
             parts.shrink_to_fit();
             Ok((size_of_val(&parts[..]), parts))

@@ -20,10 +20,22 @@ impl Catalog {
     pub fn parts(&self, topic: &Topic, partition: i32) -> Outcome<Vec<Part>> {
         let marks = topic.offsets(partition);
         let of = (topic.id, partition);
-        let mut parts = arrange(of, &self.names(of, None)?, marks.generation, 0..marks.end);
+        let mut parts = self.arranged(of, marks.generation, marks.end)?;
         let is_unfinished = |part: &Part| part.needs_copy() && part.offsets().start >= marks.end;
         parts.truncate(parts.iter().position(is_unfinished).unwrap_or(parts.len()));
         Ok(parts)
+    }
+
+    /// Returns the parts of a generation from offset 0, or from its floor, to at least `end`.
+    pub(crate) fn arranged(
+        &self,
+        of: (TopicId, i32),
+        generation: u32,
+        end: i64,
+    ) -> Outcome<Vec<Part>> {
+        let floor = self.floors.get(&(of, generation)).copied();
+        let names = self.names(of, floor.map(|floor| (generation, floor)))?;
+        Ok(arrange(of, &names, generation, floor.unwrap_or(0)..end))
     }
 
     /// Lists this branch's object names in a partition's folder. With `beyond` (a generation and an

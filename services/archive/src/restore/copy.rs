@@ -20,11 +20,9 @@ use ottla_storage::log::{Marker, WindowBound};
 
 use super::Event;
 use super::plan::lacking;
-use super::source::Log;
+use super::source::{Log, read_together};
 use crate::catalog::{Catalog, Cause, Hole, Part};
 use crate::format::{Piece, batches};
-
-const OBJECTS_AHEAD: usize = 2;
 
 pub(super) struct Job<'a> {
     pub catalog: &'a Catalog,
@@ -32,6 +30,8 @@ pub(super) struct Job<'a> {
     pub log: &'a Log,
     pub at: At,
     pub allow_missing: bool,
+    /// The records below this offset are attached, and their objects are known to exist.
+    pub attached_to: i64,
     pub notify: &'a (dyn Fn(Event) + Sync),
     /// Set when another partition has failed.
     pub is_aborted: &'a AtomicBool,
@@ -102,12 +102,15 @@ impl Job<'_> {
             let mut reads = rest
                 .iter()
                 .map(|part| scope.spawn(move || self.read(part, from)));
-            let mut ahead = VecDeque::from_iter(reads.by_ref().take(OBJECTS_AHEAD));
+            let mut ahead = VecDeque::from_iter(reads.by_ref().take(read_together(rest).len()));
+            let mut unwritten = rest;
             while let Some(read) = ahead.pop_front()
                 && !self.is_aborted.load(Ordering::Relaxed)
             {
                 let mut ranges = read.join()?;
-                ahead.extend(reads.next());
+                unwritten = &unwritten[1..];
+                let room = read_together(unwritten).len().saturating_sub(ahead.len());
+                ahead.extend(reads.by_ref().take(room));
                 ranges.retain(|range| range.end > reached.end);
                 ranges
                     .iter_mut()
@@ -130,7 +133,10 @@ impl Job<'_> {
     /// hole cannot be distinguished from offsets removed by compaction.
     pub(super) fn report_damage(&self, parts: &[Part]) -> Outcome {
         if self.allow_missing {
-            for part in parts {
+            for part in parts
+                .iter()
+                .filter(|it| it.offsets().end > self.attached_to)
+            {
                 self.read(part, 0)?;
             }
         }

@@ -12,6 +12,7 @@ use ottla_client::users::User;
 use ottla_state::time_text;
 
 use super::RestoreRequest;
+use super::attach::Attached;
 use super::source::{Log, Source, SourceTopic};
 use super::target::{Mark, Target};
 use crate::settings::{Configs, KEYS_HIDDEN, SECRET, Settings};
@@ -44,6 +45,8 @@ pub struct TopicPlan {
     pub stage: Stage,
     pub replication_factor: i16,
     pub configs: Configs,
+    /// The objects that the topic reads in place.
+    pub attached: Option<Attached>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,6 +81,7 @@ impl Plan {
                 source: topic,
                 name,
                 mark,
+                attached: None,
             };
             plan.fit_replicas(&mut topic, target);
             if !request.keep_retention {

@@ -19,12 +19,14 @@ use super::choice::{Choice, is_wanted};
 use crate::as_of::{Archived, TopicCut};
 use crate::catalog::{Catalog, Cause, Object, Part};
 use crate::format::{Manifest, Topic, batches, left_out};
-use crate::parallel::on_threads;
+use crate::parallel::{SMALL_READS, on_threads};
 use crate::settings::{Configs, Groups, Settings, TopicSettings};
 pub(super) use unarchived::Tiers;
 
 /// How many backups are searched, in each direction, for one that has the settings.
 const BACKUPS_MAX: usize = 200;
+/// A partition's reader has two objects in flight, or as many small ones as fit into this size.
+const AHEAD_BYTES: u64 = 16 << 20;
 
 #[derive(Debug, Default)]
 pub struct Source {
@@ -117,6 +119,18 @@ impl Log {
             .find_map(|piece| batches(&piece.batches).next());
         Ok(first.map(|batch| batch.header().max_timestamp))
     }
+}
+
+/// Returns the first parts, which are downloaded at the same time.
+pub(super) fn read_together(parts: &[Part]) -> &[Part] {
+    let mut size_bytes = 0;
+    let fitting = parts.iter().take(SMALL_READS).take_while(|part| {
+        if let Part::Object(object) = part {
+            size_bytes += object.size_bytes;
+        }
+        size_bytes <= AHEAD_BYTES
+    });
+    &parts[..fitting.count().max(2).min(parts.len())]
 }
 
 fn logs(
@@ -308,6 +322,7 @@ impl Source {
         let catalog = backups.catalog;
         let backup = backups.of_topic(topic)?;
         let settings = backup.settings.topics[name].clone();
+        archived.preload(topic, self.time_ms, false)?;
         let mut cut = archived.cut(topic.id, self.time_ms)?;
         let is_last = archived.is_last_of_its_name(topic);
         let window = (is_last && !cut.flaws.is_empty())

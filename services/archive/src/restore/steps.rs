@@ -14,12 +14,14 @@ use ottla_client::group::offsets::OffsetKind;
 use ottla_client::mirror::MIRROR_OF;
 use ottla_client::{acls, quotas, topics, users};
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
 use ottla_security::acl::{Acls, ResourceType};
 use ottla_security::filter::creatable;
 use parking_lot::Mutex;
 
 use super::RestoreRequest;
+use super::attach::create_topic;
 use super::copy::Job;
 use super::plan::{GroupPlan, Plan, Stage, TopicPlan};
 use super::target::PROGRESS_GROUP_PREFIX;
@@ -60,7 +62,7 @@ pub fn execute(
     let notify = &notify_once;
     let catalog = &catalog.reusing_memory();
     let connect = || Cluster::connect(options.clone());
-    begin(&mut connect()?, plan)?;
+    begin(&mut connect()?, catalog, plan)?;
     let is_aborted = &AtomicBool::new(false);
     let mut jobs = Vec::new();
     let mut filled = Vec::new();
@@ -71,6 +73,7 @@ pub fn execute(
             log,
             at: (topic.name.clone(), partition),
             allow_missing: request.allow_missing,
+            attached_to: topic.attached.as_ref().map_or(0, |it| it.end(partition)),
             notify,
             is_aborted,
         });
@@ -101,7 +104,8 @@ pub fn execute(
     Ok(std::mem::take(&mut *missing.lock()))
 }
 
-/// Creates the new topics among `all`. Returns the errors of those that were rejected.
+/// Creates the new topics among `all` that are only copied. Returns the errors of those that were
+/// rejected.
 pub(super) fn create(
     cluster: &mut Cluster,
     all: &[TopicPlan],
@@ -109,13 +113,8 @@ pub(super) fn create(
 ) -> Outcome<Vec<Error>> {
     let new = all
         .iter()
-        .filter(|topic| topic.stage == Stage::New)
-        .map(|topic| {
-            let mut configs = Vec::from_iter(topic.configs.clone());
-            configs.push((MIRROR_OF.to_owned(), topic.mark.to_string()));
-            let partitions = topic.source.logs.len() as i32;
-            topics::new_topic(&topic.name, partitions, topic.replication_factor, &configs)
-        });
+        .filter(|topic| topic.stage == Stage::New && topic.attached.is_none())
+        .map(creatable_topic);
     let mut refusals = Vec::new();
     for some in Vec::from_iter(new).chunks(TOPICS_AT_ONCE) {
         for response in topics::create_all(cluster, some.to_vec(), dry_run)?.topics {
@@ -125,7 +124,36 @@ pub(super) fn create(
     Ok(refusals)
 }
 
-fn begin(cluster: &mut Cluster, plan: &Plan) -> Outcome {
+/// Like [`create`], for the topics with attached objects. Without a catalog it is a dry run.
+pub(super) fn attach(
+    cluster: &mut Cluster,
+    catalog: Option<&Catalog>,
+    all: &[TopicPlan],
+) -> Outcome<Vec<Error>> {
+    let mut refusals = Vec::new();
+    for topic in all.iter().filter(|topic| topic.stage == Stage::New) {
+        if let Some(attached) = &topic.attached {
+            let new = creatable_topic(topic);
+            refusals.extend(create_topic(
+                cluster,
+                catalog,
+                new,
+                &topic.source,
+                attached,
+            )?);
+        }
+    }
+    Ok(refusals)
+}
+
+fn creatable_topic(topic: &TopicPlan) -> CreatableTopic {
+    let mut configs = Vec::from_iter(topic.configs.clone());
+    configs.push((MIRROR_OF.to_owned(), topic.mark.to_string()));
+    let partitions = topic.source.logs.len() as i32;
+    topics::new_topic(&topic.name, partitions, topic.replication_factor, &configs)
+}
+
+fn begin(cluster: &mut Cluster, catalog: &Catalog, plan: &Plan) -> Outcome {
     // Update the retention of partly restored topics, because their records have aged since the
     // first attempt.
     for topic in plan
@@ -142,9 +170,9 @@ fn begin(cluster: &mut Cluster, plan: &Plan) -> Outcome {
             configuration::change(&Resource::Topic(&topic.name), &limits, false, cluster)?;
         }
     }
-    create(cluster, &plan.topics, false)?
-        .pop()
-        .map_or(Ok(()), Err)
+    let mut refusals = create(cluster, &plan.topics, false)?;
+    refusals.extend(attach(cluster, Some(catalog), &plan.topics)?);
+    refusals.pop().map_or(Ok(()), Err)
 }
 
 fn finish(cluster: &mut Cluster, plan: &Plan, notify: &dyn Fn(Event)) -> Outcome {

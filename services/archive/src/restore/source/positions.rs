@@ -50,6 +50,9 @@ impl Source {
         {
             return Ok(());
         }
+        if let Some(topic) = archived.topic_at(OFFSETS_TOPIC, self.time_ms) {
+            archived.preload(topic, self.time_ms, true)?;
+        }
         let why = match self.commits(archived) {
             Ok(groups) => {
                 self.groups = groups;

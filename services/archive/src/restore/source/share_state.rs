@@ -4,18 +4,18 @@
 //! The topic is a log of snapshots and updates, not a table, so it cannot be read as a state. After
 //! a hole only later snapshots count, because the hole may have contained a reset.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use ottla_client::error::{Error, Outcome};
 use ottla_coordinator::share_state::{ShareCoordinator, SharePartitionKey, ShareRecord};
 use ottla_protocol::record::{RecordLimits, Records};
 use ottla_protocol::types::Offset;
 
-use super::Log;
+use super::{Log, read_together};
 use crate::as_of::Archived;
 use crate::catalog::{Catalog, Part};
 use crate::format::{Piece, Topic, batches};
-use crate::parallel::in_parallel;
+use crate::parallel::{in_parallel, on_threads};
 
 #[derive(Default)]
 pub(super) struct Replayed {
@@ -32,6 +32,9 @@ pub(super) fn replay(
     topic: Option<&Topic>,
     time_ms: i64,
 ) -> Outcome<Replayed> {
+    if let Some(topic) = topic {
+        archived.preload(topic, time_ms, false)?;
+    }
     let cut = topic.map(|topic| archived.cut(topic.id, time_ms).map_err(Error::from));
     let cut = match cut {
         Some(Ok(cut)) => cut,
@@ -54,11 +57,17 @@ fn replay_partition(catalog: &Catalog, log: &Log) -> Outcome<Replayed> {
     let mut coordinator = ShareCoordinator::default();
     let mut starts = BTreeMap::new();
     let mut is_exact = true;
-    for part in &log.parts {
-        let pieces = match part {
-            Part::Object(object) => catalog.read_intact(object)?,
-            Part::Hole(_) => Vec::new(),
-        };
+    let read_part = |_: &mut (), part: &Part| match part {
+        Part::Object(object) => catalog.read_intact(object),
+        Part::Hole(_) => Ok(Vec::new()),
+    };
+    let mut ahead = VecDeque::<Vec<Piece>>::new();
+    for at in 0..log.parts.len() {
+        if ahead.is_empty() {
+            let next = read_together(&log.parts[at..]);
+            ahead.extend(on_threads(next, next.len(), || Ok(()), read_part)?);
+        }
+        let pieces = ahead.pop_front().unwrap_or_default();
         let read = for_each_record(&pieces, log, |record| {
             if let ShareRecord::Snapshot(key, None) = &record {
                 starts.insert(key.clone(), None);
