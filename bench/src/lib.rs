@@ -38,6 +38,7 @@ pub mod recovery;
 pub mod replay;
 pub mod replicas;
 pub mod report;
+pub mod requests;
 pub mod scale;
 pub mod scaling;
 #[cfg(feature = "librdkafka")]

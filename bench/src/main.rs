@@ -81,6 +81,8 @@ enum Command {
     Queue(queue::Plan),
     /// Measure tiered storage with a slow S3 server; needs SeaweedFS and curl
     Tier(tier::Plan),
+    /// Count and price the requests to a bucket under a trickle; needs SeaweedFS and curl
+    Requests(ottla_bench::requests::Plan),
     /// Measure the cost of keeping a topic as an Iceberg table; needs curl
     Tables(tables::Plan),
     /// Send pre-encoded batches to a running broker
@@ -146,6 +148,7 @@ fn main() -> Result<()> {
         Command::Groups(plan) => groups::run(&plan),
         Command::Queue(plan) => queue::run(&plan),
         Command::Tier(plan) => tier::run(&plan),
+        Command::Requests(plan) => ottla_bench::requests::run(&plan),
         Command::Tables(plan) => tables::run(&plan),
         Command::Produce(arguments) => single::produce(&arguments),
     }

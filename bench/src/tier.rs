@@ -2,7 +2,7 @@
 //! broker without tiering.
 //! `docs/contributing/benchmarks/features.md` has the method.
 
-mod proxy;
+pub(crate) mod proxy;
 
 use std::process::Command;
 use std::sync::Arc;

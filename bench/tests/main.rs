@@ -8,6 +8,7 @@
 mod defaults;
 mod instructions;
 mod queue;
+mod requests;
 mod scenarios;
 mod tables;
 mod tier;

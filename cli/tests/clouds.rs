@@ -29,12 +29,12 @@ fn tiers_backs_up_and_restores(cloud: &Cloud) {
     until(|| first_segment.exists());
     ottla("produce t cold");
     until(|| !first_segment.exists());
-    assert_eq!(ottla("consume t -e -f %s"), "cold");
+    assert_eq!(ottla("consume t -e -f %v"), "cold");
 
     let archive = format!("{} --archive-option {secret}", cloud.url);
     ottla(&format!("backup verify {archive}"));
     ottla(&format!("backup restore {archive} --topics t --rename t=r"));
-    assert_eq!(ottla("consume r -e -f %s"), "cold");
+    assert_eq!(ottla("consume r -e -f %v"), "cold");
     let said = String::from_utf8(run("backup list").stderr).unwrap();
     assert!(said.contains("archive is a bucket"), "{said}");
 }

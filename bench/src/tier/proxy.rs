@@ -9,18 +9,19 @@ use std::time::Duration;
 
 const BUFFER_BYTES: usize = 256 << 10;
 
-pub(super) struct Proxy {
-    pub(super) port: u16,
+pub(crate) struct Proxy {
+    pub(crate) port: u16,
     server_port: u16,
     delay: Duration,
     uploaded_bytes: AtomicU64,
     downloaded_bytes: AtomicU64,
     read_paths: Mutex<BTreeSet<String>>,
+    request_lines: Mutex<Vec<String>>,
 }
 
 impl Proxy {
     /// Starts the proxy, which listens until the process exits.
-    pub(super) fn start(server_port: u16, delay: Duration) -> io::Result<Arc<Proxy>> {
+    pub(crate) fn start(server_port: u16, delay: Duration) -> io::Result<Arc<Proxy>> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let proxy = Arc::new(Proxy {
             port: listener.local_addr()?.port(),
@@ -29,6 +30,7 @@ impl Proxy {
             uploaded_bytes: AtomicU64::new(0),
             downloaded_bytes: AtomicU64::new(0),
             read_paths: Mutex::default(),
+            request_lines: Mutex::default(),
         });
         let serving = Arc::clone(&proxy);
         std::thread::spawn(move || {
@@ -40,17 +42,22 @@ impl Proxy {
         Ok(proxy)
     }
 
-    pub(super) fn uploaded_bytes(&self) -> u64 {
+    pub(crate) fn uploaded_bytes(&self) -> u64 {
         self.uploaded_bytes.load(SeqCst)
     }
 
-    pub(super) fn downloaded_bytes(&self) -> u64 {
+    pub(crate) fn downloaded_bytes(&self) -> u64 {
         self.downloaded_bytes.load(SeqCst)
     }
 
     /// Returns the paths of the GET requests.
-    pub(super) fn read_paths(&self) -> MutexGuard<'_, BTreeSet<String>> {
+    pub(crate) fn read_paths(&self) -> MutexGuard<'_, BTreeSet<String>> {
         self.read_paths.lock().expect("nobody panics with the set")
+    }
+
+    /// Returns the first line of each request, in the order of their arrival.
+    pub(crate) fn request_lines(&self) -> MutexGuard<'_, Vec<String>> {
+        self.request_lines.lock().expect("nobody panics with them")
     }
 
     /// Clients do not pipeline, so the first bytes after a response begin the next request.
@@ -67,6 +74,9 @@ impl Proxy {
             relay(client, &server, |bytes| {
                 self.uploaded_bytes.fetch_add(bytes.len() as u64, SeqCst);
                 if has_answered.swap(false, SeqCst) {
+                    let line = bytes.split(|byte| *byte == b'\r').next();
+                    let line = String::from_utf8_lossy(line.unwrap_or_default());
+                    self.request_lines().push(line.into_owned());
                     let rest = bytes.strip_prefix(b"GET ");
                     let path = rest.and_then(|rest| rest.split(|byte| *byte == b' ').next());
                     let path = path.map(|path| String::from_utf8_lossy(path).into_owned());

@@ -12,6 +12,7 @@ mod coverage;
 mod location;
 mod manifest_writer;
 mod pruner;
+mod receipt;
 mod share;
 mod status;
 mod watcher;
@@ -122,6 +123,8 @@ pub struct LocalLog {
     pub size_bytes: u64,
     /// The end offset of the partition's newest backup.
     pub archived_end: Option<i64>,
+    /// The version of the tier's index. It changes whenever the tier has added objects.
+    pub tier_version: Option<u64>,
 }
 
 /// Archives until it is dropped. Interrupting the work at any point leaves a consistent archive.

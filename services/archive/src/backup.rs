@@ -75,6 +75,15 @@ pub struct Copied {
     /// The archive's last batch before the copy, and whether the log was found to have it.
     last_batch: Option<BatchHeader>,
     has_last_batch: bool,
+    pub(crate) last_object: Option<Uploaded>,
+}
+
+/// The offsets of an object that the store has acknowledged.
+#[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
+pub(crate) struct Uploaded {
+    pub(crate) generation: u32,
+    pub(crate) start: i64,
+    pub(crate) end: i64,
 }
 
 #[derive(Clone, Debug, Default)]

@@ -95,7 +95,9 @@ impl Host for BrokerHost {
         // must be called first.
         let high_watermark = partition.marks().ok()?.high_watermark.0;
         let marks = partition.checkpoint_marks()?;
+        let tier = partition.tier_view().and_then(|view| view.state);
         Some(LocalLog {
+            tier_version: tier.map(|state| state.index.version),
             log_start_offset: marks.log_start_offset.0,
             compacted_to: marks.compacted_to.0,
             high_watermark,

@@ -173,6 +173,7 @@ fn open_or_create(store: &Store, view: &View) -> Outcome<Catalog> {
 fn are_leftovers(store: &Store, view: &View, paths: &[String]) -> Outcome<bool> {
     for path in paths {
         if path == BACKUP_MARKER
+            || path.starts_with(super::receipt::PATH_PREFIX)
             || path == OWNER_FOLDER
             || view.partitions.iter().any(|it| folder(it.id()) == *path)
         {

@@ -1,6 +1,7 @@
 //! The manifest writer, which runs on one broker. It chooses a backup time, asks the brokers to
-//! copy up to the end offsets of that time, and waits until it can list the objects itself. A topic
-//! that is offline or makes no progress stays at its last backup and is reported.
+//! copy up to the end offsets of that time, and waits until it can list the objects itself or has
+//! receipts for them. A topic that is offline or makes no progress stays at its last backup and is
+//! reported.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -11,6 +12,7 @@ use ottla_service::{Board, Context, CopyKind, Reporter};
 
 use super::coverage::Coverage;
 use super::location::{ArchiveLocation, BackupMarker};
+use super::receipt::Collector;
 use super::{Placement, Shared, View, failure};
 use crate::backup::{Goal, Task};
 use crate::format::{Manifest, left_out};
@@ -46,6 +48,7 @@ struct Pending {
     goal: Goal,
     marker: BackupMarker,
     announced: Instant,
+    receipts: Collector,
     /// The number of incomplete partitions at the last poll, and the number of objects they had.
     seen: (usize, usize),
     /// How long `seen` has been unchanged, not counting time during which the store was
@@ -190,6 +193,7 @@ impl Pending {
         };
         location.announce(&marker)?;
         Ok(Pending {
+            receipts: Collector::new(view, &location.catalog, &marker.wanted),
             goal,
             marker,
             announced: now(),
@@ -206,6 +210,14 @@ impl Pending {
         location: &ArchiveLocation,
         last: &Manifest,
     ) -> Outcome<bool> {
+        let backup_ms = self.marker.backup_ms;
+        let uploaded = &mut self.goal.uploaded;
+        if self
+            .receipts
+            .poll(view, &location.catalog, backup_ms, uploaded)?
+        {
+            return Ok(true);
+        }
         let list = |goal: &mut Goal| goal.unreached(&location.catalog);
         let missing = update_from(location, &mut self.goal, list)?;
         let seen = (missing.len(), objects_towards(&missing, location, last)?);
@@ -331,6 +343,7 @@ mod tests {
         let mut pending = Pending {
             goal,
             marker: BackupMarker::default(),
+            receipts: Collector::default(),
             announced: now(),
             seen: (0, 0),
             idle: Duration::ZERO,

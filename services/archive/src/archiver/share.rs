@@ -10,8 +10,10 @@ use ottla_platform::now;
 use ottla_service::{Context, Failure, Job, Next};
 
 use super::location::ArchiveLocation;
+use super::receipt::{self, Receipt};
 use super::{LocalLog, PartitionId, Placement, Shared, View, failure, is_left_to_watcher};
-use crate::backup::{Copier, Task};
+use crate::backup::{Copier, Task, Uploaded};
+use crate::format::PartitionOffsets;
 
 /// A partition with this many uncopied bytes is copied without waiting for the next backup.
 const EARLY_COPY_BYTES: u64 = 32 << 20;
@@ -23,6 +25,8 @@ pub(super) struct CopyRequest {
     /// The time of the newest backup, and the topics that it has left out.
     pub(super) backup_ms: i64,
     pub(super) left_out: BTreeSet<String>,
+    /// The offsets of the newest backup, if the next one uses receipts.
+    pub(super) continued: Option<BTreeMap<PartitionId, PartitionOffsets>>,
 }
 
 /// Takes a step whenever the watcher has left a request.
@@ -41,6 +45,10 @@ struct Share {
     is_behind: bool,
     /// The time of the newest backup at the last request.
     backup_ms: i64,
+    /// The version of each partition's tier before its last copy.
+    tier_versions: BTreeMap<PartitionId, Option<u64>>,
+    /// The partitions that have been copied since the newest backup, and their last objects.
+    uploaded: BTreeMap<PartitionId, Option<Uploaded>>,
 }
 
 impl CopyJob {
@@ -69,7 +77,10 @@ impl Job for CopyJob {
             Some(tasks) => {
                 share.copier.set_rate(view.max_bytes_per_second);
                 share.copier.set_memory(view.memory_bytes);
-                let copied = share.copy(shared, &tasks, context);
+                let copied = share.copy(shared, &tasks, context).and_then(|error| {
+                    share.write_receipt(&view, &request)?;
+                    Ok(error)
+                });
                 if copied.as_ref().is_err_and(is_left_to_watcher) {
                     return Ok(Next::Idle(Duration::MAX));
                 }
@@ -90,6 +101,8 @@ impl Share {
             stored: BTreeMap::new(),
             is_behind: false,
             backup_ms: 0,
+            tier_versions: BTreeMap::new(),
+            uploaded: BTreeMap::new(),
         }
     }
 
@@ -101,6 +114,9 @@ impl Share {
         self.is_behind = false;
         let is_new_backup = self.backup_ms != request.backup_ms;
         self.backup_ms = request.backup_ms;
+        if is_new_backup {
+            self.uploaded.clear();
+        }
         let mut tasks = Vec::new();
         let mut is_due = false;
         let repairs = std::mem::take(&mut *shared.checks.repairs.lock());
@@ -153,6 +169,11 @@ impl Share {
             let end = end.filter(|end| *end > stored || renewed.is_some());
             let end = end.max(repair_end);
             is_due |= end.is_some();
+            if end.is_some() {
+                // The manifest writer has compared the archive with the log only for a wanted end.
+                let is_routine = early_end.is_none() && renewed.is_none();
+                self.plan_listing(one.id(), log.as_ref().filter(|_| is_routine), request);
+            }
             // A replica that was short of disk space may have compacted records that the leader
             // still has.
             let is_whole = |log: &LocalLog| archived_end.is_none() || log.compacted_to <= stored;
@@ -170,8 +191,38 @@ impl Share {
         // A prune may remove the objects of a deleted or excluded topic before the topic returns.
         for id in before.keys().filter(|id| !self.stored.contains_key(*id)) {
             self.copier.forget(*id);
+            self.tier_versions.remove(id);
         }
         is_due.then_some(tasks)
+    }
+
+    /// Spares a copy its listing, unless the tier may have written objects since the last copy.
+    fn plan_listing(&mut self, id: PartitionId, log: Option<&LocalLog>, request: &CopyRequest) {
+        let Some(log) = log else {
+            return;
+        };
+        let before = self.tier_versions.insert(id, log.tier_version);
+        if before == Some(log.tier_version)
+            && let Some(backup) = request.continued.as_ref().and_then(|all| all.get(&id))
+        {
+            self.copier.skip_listing(id, backup);
+        }
+    }
+
+    fn write_receipt(&self, view: &View, request: &CopyRequest) -> Outcome {
+        let catalog = &self.location.catalog;
+        if !receipt::are_used(view, catalog, request.wanted.len()) {
+            return Ok(());
+        }
+        let finished = request.wanted.iter().filter_map(|(id, end)| {
+            let (stored, _) = self.stored.get(id)?;
+            (stored >= end).then_some((*id, *self.uploaded.get(id)?))
+        });
+        let receipt = Receipt {
+            backup_ms: self.backup_ms,
+            copied: finished.collect(),
+        };
+        receipt.write(catalog, view.node_id)
     }
 
     /// Runs the tasks. Returns the first error that affected only a single partition, if any.
@@ -204,6 +255,8 @@ impl Share {
             {
                 *stored = (copied.end, now());
             }
+            let uploaded = self.uploaded.entry(task.of()).or_default();
+            *uploaded = copied.last_object.or(*uploaded);
             holes.extend(copied.holes.iter().map(|hole| format!("{name}: {hole}")));
             first_error = first_error.or_else(|| Some(not_copied(&name, copied.error?)));
         }
@@ -304,6 +357,7 @@ mod tests {
                 renewed: BTreeMap::new(),
                 backup_ms,
                 left_out: [left_out.to_owned()].into(),
+                continued: None,
             };
             share.stored.insert(id, (10, now()));
             share.due(&shared, &view, &request).is_some()

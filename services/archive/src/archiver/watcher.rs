@@ -2,9 +2,10 @@
 //! gives the copier its work, and advances the manifest writer if this broker runs it.
 
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ottla_client::error::Outcome;
+use ottla_platform::{elapsed, now};
 use ottla_service::{Context, CopyKind, Failure, Job, JobHandle, Next, Reporter};
 use ottla_store::Marker;
 use ottla_store::owner::{Branch, Standing};
@@ -12,10 +13,14 @@ use ottla_store::owner::{Branch, Standing};
 use super::coverage::Coverage;
 use super::location::{ArchiveLocation, BackupMarker, Initializer};
 use super::manifest_writer::{ManifestWriter, Poll};
+use super::receipt;
 use super::share::CopyRequest;
 use super::status::Status;
 use super::{POLL_INTERVAL_MIN, Shared, View, failure};
 use crate::format::{Manifest, left_out};
+
+/// The longest time between two reads of a bucket while no backup is due.
+const QUIET_MAX: Duration = Duration::from_secs(30);
 
 pub(super) struct Watcher {
     shared: Arc<Shared>,
@@ -34,6 +39,7 @@ struct ArchiveState {
     branch: Option<Branch>,
     /// The verified location. `None` after a failure.
     location: Option<Arc<ArchiveLocation>>,
+    read_at: Instant,
     backup: Manifest,
     marker: BackupMarker,
     /// It applies until a marker has another one.
@@ -81,12 +87,14 @@ impl Watcher {
             known.report(view);
             drop(first_check);
         }
+        let has_receipts = receipt::are_used(view, &location.catalog, known.marker.wanted.len());
         let lacks = known.backup.lacks.iter();
         *self.shared.request.lock() = Some(CopyRequest {
             location: Arc::clone(&location),
             wanted: known.marker.wanted.iter().copied().collect(),
             renewed: known.marker.renewed.iter().copied().collect(),
             backup_ms: known.backup.time_ms,
+            continued: has_receipts.then(|| known.backup.partition_offsets()),
             left_out: lacks.map(|lack| left_out(lack).to_owned()).collect(),
         });
         let newest = (Arc::clone(&location), known.backup.topics.clone());
@@ -152,6 +160,7 @@ impl ArchiveState {
             archive_id: None,
             branch: None,
             location: None,
+            read_at: now(),
             backup: Manifest::default(),
             marker: BackupMarker::default(),
             first_coverage: Coverage::from_now(),
@@ -168,6 +177,13 @@ impl ArchiveState {
         id: &str,
         branch: Branch,
     ) -> Outcome<Arc<ArchiveLocation>> {
+        if let Some(location) = &self.location
+            && ottla_store::is_bucket(shared.store.url())
+            && may_skip_read(view, &self.marker, elapsed(self.read_at))
+        {
+            return Ok(Arc::clone(location));
+        }
+        self.read_at = now();
         let is_new = self.location.is_none();
         let location = match self.location.take() {
             Some(location) => location.check().map(|()| location)?,
@@ -191,5 +207,40 @@ impl ArchiveState {
     fn report(&mut self, view: &View) {
         self.status
             .update(view, &self.backup, self.marker.first_copy_ms);
+    }
+}
+
+/// A bucket bills each poll, so it is read less often until the next backup is due. No write
+/// depends on this: each is followed by its own check of the marker.
+fn may_skip_read(view: &View, marker: &BackupMarker, since_read: Duration) -> bool {
+    let age_ms = view.time_ms.saturating_sub(marker.backup_ms);
+    let age = Duration::from_millis(age_ms.unsigned_abs());
+    marker.wanted.is_empty()
+        && age + view.poll_interval() < view.interval
+        && since_read < QUIET_MAX.min(view.interval / 10)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bucket_is_read_at_every_poll_only_around_a_backup() {
+        let may_skip = |age_s: i64, since_read_s: u64, wanted: usize| {
+            let view = View {
+                time_ms: age_s * 1000,
+                interval: Duration::from_secs(300),
+                ..View::default()
+            };
+            let marker = BackupMarker {
+                wanted: vec![Default::default(); wanted],
+                ..BackupMarker::default()
+            };
+            may_skip_read(&view, &marker, Duration::from_secs(since_read_s))
+        };
+        assert!(may_skip(100, 25, 0));
+        assert!(!may_skip(100, 30, 0));
+        assert!(!may_skip(100, 5, 1));
+        assert!(!may_skip(296, 5, 0));
     }
 }

@@ -16,7 +16,7 @@ use ottla_protocol::types::TopicId;
 
 use super::partition_copier::PartitionCopier;
 use super::plan::{Gap, Plan, Tail};
-use super::{Copied, Progress, Task, diverged, incomplete, unfinished};
+use super::{Copied, Progress, Task, Uploaded, diverged, incomplete, unfinished};
 use crate::catalog::{Catalog, folder};
 use crate::format::{Name, PartitionOffsets};
 use crate::parallel::{PARALLEL, in_parallel};
@@ -36,6 +36,8 @@ pub struct Copier {
     /// Where the last copy of each partition ended. This saves the next call from listing each
     /// partition's objects.
     tails: BTreeMap<(TopicId, i32), Tail>,
+    /// The partitions that the next copy continues at their tails without any listing.
+    unlisted: BTreeSet<(TopicId, i32)>,
 }
 
 impl Copier {
@@ -45,6 +47,7 @@ impl Copier {
             rate_bytes_per_s,
             memory_bytes: MEMORY_BYTES,
             tails: BTreeMap::new(),
+            unlisted: BTreeSet::new(),
         }
     }
 
@@ -66,6 +69,15 @@ impl Copier {
                 generation,
                 ..Tail::default()
             };
+        }
+    }
+
+    /// Spares the next copy of a partition its listing, if `backup` ends where the last copy did.
+    /// If another writer has added objects after all, the copy stores their records once more.
+    pub(crate) fn skip_listing(&mut self, of: (TopicId, i32), backup: &PartitionOffsets) {
+        let is_at_end = |it: &Tail| (it.generation, it.end) == (backup.generation, backup.end);
+        if self.tails.get(&of).is_some_and(is_at_end) {
+            self.unlisted.insert(of);
         }
     }
 
@@ -151,10 +163,16 @@ impl Copier {
 
     fn plans(&mut self, tasks: &[Task]) -> Outcome<Vec<Plan>> {
         let tails = std::mem::take(&mut self.tails);
+        let unlisted = std::mem::take(&mut self.unlisted);
         let catalog = &self.catalog;
         let mut plans = in_parallel(tasks, |task| match tails.get(&task.of()).copied() {
             tail if task.end == 0 => Ok(Some(Plan {
                 tail: tail.unwrap_or_default(),
+                ..Plan::default()
+            })),
+            Some(tail) if task.end > tail.end && unlisted.contains(&task.of()) => Ok(Some(Plan {
+                tail,
+                gaps: [Gap::new(tail.end..task.end, tail.boundary)].into(),
                 ..Plan::default()
             })),
             Some(tail) => Plan::behind(tail, catalog, task),
@@ -352,6 +370,11 @@ impl<'scope> Run<'_, 'scope, '_> {
             }
             if let Some(size_bytes) = name.size_bytes() {
                 copied.objects += 1;
+                copied.last_object = Some(Uploaded {
+                    generation: name.generation,
+                    start: name.offsets.start,
+                    end: name.offsets.end,
+                });
                 copied.size_bytes += size_bytes;
             }
         }

@@ -18,7 +18,7 @@ use ottla_state::{StateError, TopicLayout};
 use ottla_storage::log::{AppendTimeMetadata, WindowBound};
 use serde::de::IgnoredAny;
 
-use super::{PASSES_MAX, Task, is_archived, overtaken, unfinished};
+use super::{PASSES_MAX, Task, Uploaded, is_archived, overtaken, unfinished};
 use crate::catalog::{Catalog, Part, arrange};
 use crate::format::{Base, Manifest, PartitionOffsets, Topic};
 use crate::parallel::in_parallel;
@@ -32,6 +32,8 @@ pub struct Goal {
     pub(super) errors: Vec<Error>,
     /// The generation and end offset of each partition in the archive, as last listed.
     pub(crate) stored: BTreeMap<(TopicId, i32), (u32, i64)>,
+    /// The objects that brokers have reported. They spare a partition its listing.
+    pub(crate) uploaded: BTreeMap<(TopicId, i32), Uploaded>,
     /// The partitions that continue in a later generation than that of their last backup.
     pub(crate) renewed: BTreeMap<(TopicId, i32), u32>,
     /// Whether the cluster's level allows bases, and the partitions that get one with this backup.
@@ -300,7 +302,10 @@ impl Goal {
         let before = |task: &Task| last.get(&task.of()).copied().unwrap_or(none);
         let mut open = self.tasks.clone();
         open.retain(|task| self.is_open(task));
-        let found = in_parallel(&open, |task| stored(catalog, task, before(task)))?;
+        let found = in_parallel(&open, |task| match self.reported(task, before(task)) {
+            Some(it) => Ok(((it.generation, it.end), 0)),
+            None => stored(catalog, task, before(task)),
+        })?;
         let marks = self.manifest.partition_offsets();
         for (task, (stored, lost_to)) in open.iter().zip(found) {
             if task.end < before(task).end {
@@ -337,6 +342,19 @@ impl Goal {
             let error = unfinished(task, "its copy began again several times");
             self.fail(task.topic_id, error);
         }
+    }
+
+    /// Returns the reported object of a partition, if it has all that `before` lacks.
+    fn reported(&self, task: &Task, before: PartitionOffsets) -> Option<Uploaded> {
+        // A prune may remove the objects of a partition that has no backup. After an election, the
+        // archive may have objects of another history.
+        let continues = 0 < before.end && !self.compared.contains(&task.of());
+        self.uploaded.get(&task.of()).copied().filter(|it| {
+            continues
+                && it.generation == before.generation
+                && (it.start..task.end).contains(&before.end)
+                && task.end <= it.end
+        })
     }
 
     fn is_open(&self, task: &Task) -> bool {
@@ -425,6 +443,39 @@ fn stored(catalog: &Catalog, task: &Task, before: PartitionOffsets) -> Outcome<(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_reported_object_counts_only_if_it_continues_the_last_backup_to_the_end() {
+        let task = Task {
+            topic: "t".to_owned(),
+            topic_id: TopicId::default(),
+            partition: 0,
+            replica: None,
+            end: 20,
+        };
+        for (backup_end, generation, start, end, counts) in [
+            (10, 0, 10, 20, true),
+            (10, 0, 11, 20, false),
+            (10, 0, 10, 19, false),
+            (10, 1, 10, 20, false),
+            (0, 0, 0, 20, false),
+        ] {
+            let before = PartitionOffsets {
+                end: backup_end,
+                ..PartitionOffsets::default()
+            };
+            let object = Uploaded {
+                generation,
+                start,
+                end,
+            };
+            let mut goal = Goal::default();
+            goal.uploaded.insert(task.of(), object);
+            assert_eq!(goal.reported(&task, before).is_some(), counts);
+            goal.compared.insert(task.of());
+            assert!(goal.reported(&task, before).is_none());
+        }
+    }
 
     #[test]
     fn a_backup_does_not_release_the_records_that_may_be_from_after_its_time() {

@@ -11,6 +11,8 @@ use ottla_state::time_text;
 use super::{Catalog, missing, unless_damaged};
 use crate::format::{Manifest, SIZE_BYTES_MAX};
 
+const DAY_MS: i64 = 86_400_000;
+
 fn day(time_ms: i64) -> String {
     time_text(time_ms)[.."2026-12-18".len()].to_owned()
 }
@@ -37,7 +39,11 @@ impl Catalog {
         within: RangeInclusive<i64>,
     ) -> Outcome<impl DoubleEndedIterator<Item = Outcome<i64>>> {
         let wanted = day(*within.start())..=day(*within.end());
-        let mut days = self.store.list(&self.own_path("manifests"), None)?;
+        let mut days = if wanted.start() == wanted.end() {
+            vec![wanted.start().clone()]
+        } else {
+            self.store.list(&self.own_path("manifests"), None)?
+        };
         days.retain(|day| wanted.contains(day) && day.len() == wanted.end().len());
         Ok(days.into_iter().flat_map(move |day| {
             let folder = self.own_path(&format!("manifests/{day}"));
@@ -109,9 +115,18 @@ impl Catalog {
     /// Returns the last undamaged manifest up to `by_ms`, which a writer builds on. A damaged
     /// manifest must not prevent the next backup.
     pub(crate) fn last_intact(&self, by_ms: i64) -> Outcome<Manifest> {
-        for time_ms in self.times(0..=by_ms)?.rev() {
-            if let Some(manifest) = self.intact_manifest(time_ms?)? {
-                return self.without_pruned(manifest);
+        // The backup is usually of the same day, and then the days need not be listed.
+        let midnight_ms = if (1..i64::MAX).contains(&by_ms) {
+            by_ms - by_ms % DAY_MS
+        } else {
+            0
+        };
+        let earlier = (midnight_ms > 0).then(|| 0..=midnight_ms - 1);
+        for within in std::iter::once(midnight_ms..=by_ms).chain(earlier) {
+            for time_ms in self.times(within)?.rev() {
+                if let Some(manifest) = self.intact_manifest(time_ms?)? {
+                    return self.without_pruned(manifest);
+                }
             }
         }
         Ok(Manifest::default())

@@ -24,11 +24,11 @@ def error(status: int, code: str) -> Answer:
 
 def listing(query: dict[str, str]) -> Answer:
     prefix = query.get("prefix", "")
-    names = {key for key in objects if key.startswith(prefix)}
+    found = {key for key in objects if key.startswith(prefix)}
     if "delimiter" in query:
-        names = {prefix + "".join(key[len(prefix) :].partition("/")[:2]) for key in names}
+        found = {prefix + "".join(key[len(prefix) :].partition("/")[:2]) for key in found}
     token = query.get("continuation-token", "")
-    names = sorted(it for it in names if it > token and it >= query.get("start-after", ""))
+    names = sorted(it for it in found if it > token and it >= query.get("start-after", ""))
     page = names[:PAGE_NAMES]
     rows = [
         f"<Contents><Key>{name}</Key><Size>{len(objects[name])}</Size>"

@@ -1,0 +1,150 @@
+//! Counts the requests that three brokers send to their bucket while records trickle into many
+//! tiered partitions, and prices them.
+//! `docs/contributing/benchmarks/features.md` has the method.
+
+use std::io::Write as _;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use ottla_client::blocking::Access;
+use ottla_testkit::s3::{ACCESS_KEY, BUCKET, S3, SECRET};
+
+use crate::options::Common;
+use crate::peer::{Kind, Peer};
+use crate::report::Report;
+use crate::tier::proxy::Proxy;
+use crate::wire::{owned, with_retries};
+use crate::{nap, replay, replicas};
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct Plan {
+    #[command(flatten)]
+    common: Common,
+    #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u16).range(1..))]
+    partitions: u16,
+    /// Divides the brokers' intervals and the producer's pause; 1 keeps the defaults
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=100))]
+    speed: u32,
+    /// The number of backups that are measured
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
+    rounds: u16,
+}
+
+const TOPIC: &str = "trickle";
+const BACKUP_INTERVAL_MS: u32 = 300_000;
+/// The keys that `--speed` divides, with their defaults.
+const INTERVALS_MS: [(&str, u32); 3] = [
+    ("ottla.archive.interval.ms", BACKUP_INTERVAL_MS),
+    ("remote.log.manager.task.interval.ms", 30_000),
+    ("ottla.tier.request.timeout.ms", 120_000),
+];
+const PRODUCER_PAUSE: Duration = Duration::from_secs(30);
+/// The first backups may precede the topic, list all its partitions, or overlap with the tier's
+/// first sweeps.
+const WARM_UP_BACKUPS: usize = 3;
+const BACKUPS_PER_MONTH: f64 = 730.0 * 3_600_000.0 / BACKUP_INTERVAL_MS as f64;
+/// The dollars for 1,000 requests to S3 Standard in US East.
+const PRICES: [(&str, f64); 4] = [
+    ("PUT", 0.005),
+    ("LIST", 0.005),
+    ("GET", 0.0004),
+    ("DELETE", 0.0),
+];
+
+pub fn run(plan: &Plan) -> Result<()> {
+    plan.common.print(|places| {
+        std::fs::create_dir_all(&places.data)?;
+        let s3 = S3::begin_in(&places.data).context("scripts/s3-server installs SeaweedFS")?;
+        s3.wait_until_ready()?;
+        let proxy = Proxy::start(s3.port, Duration::ZERO)?;
+        let peers = replicas::start(Kind::Ottla, places, &settings(plan, proxy.port))?;
+        trickle(plan, &peers[0], &proxy).with_context(|| peers[0].log_tail())?;
+        let lines = proxy.request_lines().clone();
+        let backups = lines.split_inclusive(|line| is_manifest(line));
+        let mut report = Report::default();
+        for requests in backups.skip(WARM_UP_BACKUPS).take(plan.rounds.into()) {
+            let mut dollars = 0.0;
+            for (name, price) in PRICES {
+                let count = requests.iter().filter(|line| verb(line) == name).count() as f64;
+                report.add(Kind::Ottla, &format!("{name} for each backup"), count);
+                dollars += count * price / 1000.0 * BACKUPS_PER_MONTH;
+            }
+            report.add(Kind::Ottla, "dollars a month", dollars);
+        }
+        Ok(report)
+    })
+}
+
+fn settings(plan: &Plan, port: u16) -> Vec<String> {
+    let mut lines = vec![
+        format!("ottla.archive.url=s3://{BUCKET}/a?endpoint=http://127.0.0.1:{port}"),
+        format!("ottla.archive.access.key.id={ACCESS_KEY}"),
+        format!("ottla.archive.secret.access.key={SECRET}"),
+        "ottla.archive.keep.ms=604800000".to_owned(),
+        "remote.log.storage.system.enable=true".to_owned(),
+        "ottla.disk.warning.free.bytes=0".to_owned(),
+    ];
+    lines.extend(INTERVALS_MS.map(|(key, ms)| format!("{key}={}", ms / plan.speed)));
+    lines
+}
+
+/// Writes one record to each partition after each pause, until enough backups are complete.
+fn trickle(plan: &Plan, peer: &Peer, proxy: &Proxy) -> Result<()> {
+    let configs = owned(&[
+        ("remote.storage.enable", "true"),
+        ("retention.ms", "31536000000"),
+        ("local.retention.ms", "86400000"),
+    ]);
+    let mut client = peer.client()?;
+    with_retries(|| {
+        let names = [TOPIC.to_owned()];
+        let refused = client.create_replicated(&names, plan.partitions.into(), 3, &configs)?;
+        ensure!(refused.is_empty(), "{refused:?}");
+        Ok(())
+    })?;
+    let wanted = WARM_UP_BACKUPS + usize::from(plan.rounds);
+    let interval = Duration::from_millis((BACKUP_INTERVAL_MS / plan.speed).into());
+    let deadline = Instant::now() + interval * 2 * wanted as u32 + Duration::from_secs(60);
+    loop {
+        let done = proxy
+            .request_lines()
+            .iter()
+            .filter(|it| is_manifest(it))
+            .count();
+        if done >= wanted {
+            return Ok(());
+        }
+        ensure!(
+            Instant::now() < deadline,
+            "only {done} backups were written"
+        );
+        with_retries(|| produce(peer))?;
+        nap(PRODUCER_PAUSE / plan.speed)?;
+    }
+}
+
+fn produce(peer: &Peer) -> Result<()> {
+    let (batch, _) = replay::batch(300, 200)?;
+    let mut answer = Vec::new();
+    for (address, partitions) in peer.client()?.leaders(TOPIC, 2)? {
+        let mut stream = replay::connect(&address, &Access::default())?;
+        for partition in &partitions {
+            stream.write_all(&replay::frame(TOPIC, *partition, -1, &batch)?)?;
+        }
+        for _ in partitions {
+            replay::receive(&mut stream, TOPIC, &mut answer)?;
+        }
+    }
+    Ok(())
+}
+
+fn verb(request_line: &str) -> &str {
+    if request_line.contains("list-type=") {
+        return "LIST";
+    }
+    request_line.split(' ').next().unwrap_or_default()
+}
+
+fn is_manifest(request_line: &str) -> bool {
+    verb(request_line) == "PUT" && request_line.contains("/manifests/")
+}
