@@ -52,7 +52,14 @@ fn a_rebuilt_cluster_leaves_the_archive_alone_until_it_takes_over() -> Result<()
     ensure!(stored() == before);
     ensure!(take_over(&rebuilt)?.contains("now owns the archive, and writes branch 1"));
     reports(&rebuilt, "store_not_owned", false)?;
-    has_backups(&vault.join("branches/1"))
+    has_backups(&vault.join("branches/1"))?;
+
+    let other = settings(folder.path(), "other")?.with_env("CLUSTER_ID", "b3RoZXItY2x1c3Rlci1pZA");
+    let other = with_a_topic(other)?;
+    reports(&other, "store_not_owned", true)?;
+    take_over(&other)?;
+    reports(&rebuilt, "store_not_owned", true)?;
+    has_backups(&vault.join("branches/2"))
 }
 
 #[test]

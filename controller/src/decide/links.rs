@@ -53,7 +53,7 @@ pub(super) fn note_own_keys(
             (named, target.get(OWN_KEYS).cloned().unwrap_or_default())
         }
         // Such a request repeats every key that it does not mean to change.
-        ConfigChange::Replace(_) => {
+        ConfigChange::Replace(_) | ConfigChange::Swap { .. } => {
             let keys = current.keys().chain(target.keys());
             let changed = keys.filter(|key| current.get(*key) != target.get(*key));
             (changed.cloned().collect(), Arc::clone(listed))

@@ -152,7 +152,8 @@ impl Catalog {
 
     /// Fails unless the archive belongs to this cluster.
     pub fn check(&self, cluster_id: &str) -> Outcome {
-        if self.cluster_id() == cluster_id {
+        let has_taken_over = self.owner().is_some_and(|it| it.cluster_id == cluster_id);
+        if self.cluster_id() == cluster_id || has_taken_over {
             return Ok(());
         }
         let what = format!("{} is the archive of another cluster", self.url());

@@ -277,6 +277,9 @@ impl OwnerJob {
         if state.dispute() != self.dispute.as_ref().map(|(dispute, _)| *dispute) {
             self.dispute = state.dispute().map(|dispute| {
                 let (kind, what) = match dispute {
+                    Dispute::Stranger if self.copy == CopyKind::Backup => {
+                        (health::STORE_NOT_OWNED, "is the archive of another cluster")
+                    }
                     Dispute::Stranger => (health::STORE_NOT_OWNED, "belongs to another cluster"),
                     Dispute::Conflict => (health::STORE_CONFLICT, "has a second writer"),
                 };

@@ -46,6 +46,8 @@ pub enum Markers {
     Ours,
     /// The cluster has no marker, and the store has another one.
     Foreign,
+    /// The store has the id of another cluster.
+    OtherId,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -60,6 +62,7 @@ enum Verdict {
 pub struct Checker {
     store: Store,
     folder: String,
+    cluster_id: String,
     node_id: i32,
     run: u64,
     /// The token that this process has chosen. One that it found may also be a clone's.
@@ -95,6 +98,7 @@ impl Checker {
                 // Clusters with different ids have different topic ids, so they can share a store.
                 MarkerKind::Tables => format!("{}/{cluster_id}", folder(kind)),
             },
+            cluster_id: cluster_id.to_owned(),
             node_id,
             run,
             own_token: None,
@@ -313,7 +317,8 @@ impl Checker {
             0 => Duration::ZERO,
             period_ms => Duration::from_millis(2 * period_ms) + REACTION,
         };
-        let record = plan.record(&state, token)?;
+        let mut record = plan.record(&state, token)?;
+        record.cluster_id.clone_from(&self.cluster_id);
         let path = record::path(&self.folder, record.sequence);
         let bytes = serde_json::to_vec(&record).expect("numbers always serialize to JSON");
         let bytes = Bytes::from(bytes);
@@ -364,7 +369,9 @@ impl Checker {
 /// Returns the verdict, and the record on which the next one builds.
 fn judge(state: &Ownership, newest: Option<Record>, markers: Markers) -> (Verdict, Record) {
     let (newest, last) = match (newest, &state.last) {
-        (None, None) if markers == Markers::Foreign => {
+        (None, last)
+            if markers == Markers::OtherId || markers == Markers::Foreign && last.is_none() =>
+        {
             return (Verdict::Stranger, Record::default());
         }
         (None, last) => return (Verdict::Ours, last.clone().unwrap_or_default()),

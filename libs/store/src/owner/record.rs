@@ -14,6 +14,10 @@ pub struct Record {
     pub sequence: u64,
     /// The token of the store's first record.
     pub lineage: u64,
+    /// The id of the cluster that wrote this record. After a take-over, it may differ from the id
+    /// under which the archive began.
+    #[serde(default)]
+    pub cluster_id: String,
     pub time_ms: i64,
     /// How often the writer of this record looks for the next one.
     pub period_ms: u64,

@@ -139,7 +139,14 @@ impl Initializer {
 /// Prepares the location for the first owner record of a cluster that has no marker, and returns
 /// whether another cluster has left its marker there.
 pub fn prepare_location(store: &Store, view: &View) -> Outcome<Markers> {
-    open_or_create(store, view)?;
+    match open_or_create(store, view) {
+        Err(error)
+            if error.reason == Reason::ForeignArchive && Catalog::open(store.clone()).is_ok() =>
+        {
+            return Ok(Markers::OtherId);
+        }
+        opened => opened?,
+    };
     let names = store.list("keeper", None)?;
     Ok(match names.iter().any(|name| name.starts_with("mark-")) {
         true => Markers::Foreign,
