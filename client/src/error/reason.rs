@@ -114,6 +114,7 @@ reasons! {
     AmbiguousBranch = "E2204",
     UnknownBranch = "E2205",
     BranchInUse = "E2206",
+    ArchiveInConflict = "E2207",
     RepairIncomplete = "E2208",
     RepairRefused = "E2209",
     StateNotArchived = "E2090",

@@ -128,6 +128,7 @@ pub fn create(
     rate_bytes_per_s: Option<u64>,
     watcher: &mut dyn FnMut(&Progress) -> bool,
 ) -> Outcome<Created> {
+    catalog.check_no_conflict()?;
     let mut copier = Copier::new(catalog.clone(), rate_bytes_per_s);
     let mut created = Created::default();
     let mut checks_all = false;

@@ -54,6 +54,7 @@ struct Needs {
 
 /// Keeps every time from `from_ms` on restorable, which requires keeping the last backup before it.
 pub fn prune(catalog: &Catalog, from_ms: i64, dry_run: bool) -> Outcome<Report> {
+    catalog.check_no_conflict()?;
     catalog.newest()?;
     let before = catalog.pruned()?;
     let oldest = catalog.last_intact(from_ms.max(before.before_ms))?;

@@ -32,6 +32,19 @@ impl Catalog {
         self.owner().is_some_and(|it| it.conflict_ms.is_some())
     }
 
+    /// Fails during a conflict. A command cannot tell which side it would change.
+    pub(crate) fn check_no_conflict(&self) -> Outcome {
+        if !self.has_conflict() {
+            return Ok(());
+        }
+        let what = format!("two clusters have written to {}", self.url());
+        Err(
+            Error::new(Reason::ArchiveInConflict, ErrorKind::Conflict, what)
+                .why("until a take-over, only their brokers write, and nothing is deleted")
+                .hint("end the conflict first; `ottla cluster health` says how"),
+        )
+    }
+
     /// Returns whether a cluster may still write in this branch.
     pub(crate) fn has_writer(&self) -> bool {
         self.owner().is_none_or(|record| {

@@ -26,7 +26,7 @@ pub(super) fn prune_replaced(
     report: &mut Report,
 ) -> Outcome {
     let is_owner = catalog.owner().map(|it| it.owner) == Some(catalog.branch());
-    if !is_owner || catalog.has_conflict() || catalog.claims().is_empty() {
+    if !is_owner || catalog.claims().is_empty() {
         return Ok(());
     }
     for other in catalog.branches()?.iter().filter(|it| !it.has_writer()) {
@@ -69,12 +69,10 @@ fn has_topics_of(later: &Manifest, earlier: &Manifest) -> bool {
 
 /// Removes all backups of the catalog's branch, and its objects except those that a tier lists.
 pub fn remove_branch(catalog: &Catalog, dry_run: bool) -> Outcome<Report> {
-    if catalog.has_writer() || catalog.has_conflict() {
+    catalog.check_no_conflict()?;
+    if catalog.has_writer() {
         let what = format!("branch {} cannot be removed", catalog.branch());
-        let why = match catalog.has_conflict() {
-            true => "two clusters write to the archive, so nothing is deleted",
-            false => "it is the branch of the archive's owner, or the archive has no owner",
-        };
+        let why = "it is the branch of the archive's owner, or the archive has no owner";
         return Err(Error::new(Reason::BranchInUse, ErrorKind::Conflict, what).why(why));
     }
     let mut report = Report::default();

@@ -244,7 +244,9 @@ fn the_winner_of_a_conflict_prunes_its_own_past_except_what_a_tier_lists() {
     archive.store.put(&root, vec![index.into()]).unwrap();
     archive.split();
     let refusal = |catalog: Catalog| remove_branch(&catalog, false).unwrap_err().reason;
-    assert_eq!(refusal(archive.on(2)), Reason::BranchInUse);
+    assert_eq!(refusal(archive.on(2)), Reason::ArchiveInConflict);
+    let pruned = prune(&archive.catalog(), 1_000, false);
+    assert_eq!(pruned.unwrap_err().reason, Reason::ArchiveInConflict);
     archive.record.owner = Branch(1);
     archive.record.conflict_ms = None;
     archive.write_record();
