@@ -32,9 +32,14 @@ fn tiers_backs_up_and_restores(cloud: &Cloud) {
     assert_eq!(ottla("consume t -e -f %v"), "cold");
 
     let archive = format!("{} --archive-option {secret}", cloud.url);
+    // The newest backup may still be from before the record.
+    let mut attempts = 0;
+    until(|| {
+        attempts += 1;
+        let restore = format!("backup restore {archive} --topics t --rename t=r{attempts}");
+        run(&restore).status.success() && ottla(&format!("consume r{attempts} -e -f %v")) == "cold"
+    });
     ottla(&format!("backup verify {archive}"));
-    ottla(&format!("backup restore {archive} --topics t --rename t=r"));
-    assert_eq!(ottla("consume r -e -f %v"), "cold");
     let said = String::from_utf8(run("backup list").stderr).unwrap();
     assert!(said.contains("archive is a bucket"), "{said}");
 }
