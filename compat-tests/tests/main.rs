@@ -52,6 +52,7 @@ mod tier_forks;
 mod tier_observe;
 mod tier_outcomes;
 mod tier_readers;
+mod tier_repair;
 mod tier_truncation;
 mod tls;
 mod transactions;

@@ -305,25 +305,6 @@ fn the_first_backup_of_a_tier_copies_nothing_and_a_lost_object_stops_no_later_on
 }
 
 #[test]
-fn a_restore_of_all_topics_does_not_succeed_without_a_tier_that_has_no_backups() -> Result<()> {
-    let source = Source::start(false)?;
-    client::create_topic(source.broker.bootstrap(), "other", 1, &[])?;
-    source.produce_cold(0..200)?;
-    let time = client::time_between();
-    eventually(|| {
-        source.run(&format!(
-            "backup restore --rename other=x --at {time} --dry-run"
-        ))
-    })?;
-    let target = Broker::start_ours(|settings| settings)?;
-    let restore = format!("backup restore {}", source.archive.path().display());
-    let output = ottla(target.bootstrap(), &restore)?;
-    let is_partial = output.status.code() == Some(7) && output.all().contains("tiered topic");
-    ensure!(is_partial, "{}", output.all());
-    Ok(())
-}
-
-#[test]
 fn a_truncated_log_leaves_its_earlier_backups_whole_and_gets_new_ones() -> Result<()> {
     // The log then ends before, at and after the end of the earlier backup.
     [80, 100, 300].into_iter().try_for_each(regrows_to)

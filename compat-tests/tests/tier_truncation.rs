@@ -462,18 +462,32 @@ fn verify_reports_what_only_a_tiered_log_needs() -> Result<()> {
         until_true("the old roots go", || Ok(roots().len() == 1))?;
         source.run("backup verify")?;
 
-        for path in [roots().remove(0), object.clone()] {
+        // A running leader would mend the damage.
+        let Source {
+            broker, archive, ..
+        } = source;
+        let bootstrap = broker.bootstrap().to_owned();
+        broker.stop()?;
+        let verify = |code: i32| -> Result<String> {
+            let output = ottla(
+                &bootstrap,
+                &format!("backup verify {}", archive.path().display()),
+            )?;
+            ensure!(output.status.code() == Some(code), "{}", output.all());
+            Ok(output.all())
+        };
+        for path in [files(archive.path(), "root").remove(0), object.clone()] {
             let name = path.file_name().context("a name")?.to_string_lossy();
             let sound = std::fs::read(&path)?;
             let mut damaged = sound.clone();
             damaged[sound.len() - 5] ^= 1;
             std::fs::write(&path, damaged)?;
-            ensure!(source.fails(8, "backup verify")?.contains(&*name));
+            ensure!(verify(8)?.contains(&*name));
             std::fs::write(&path, sound)?;
-            source.run("backup verify")?;
+            verify(0)?;
         }
         std::fs::remove_file(object)?;
-        let text = source.fails(8, "backup verify")?;
+        let text = verify(8)?;
         ensure!(
             text.contains("is missing, and the tiered log needs it"),
             "{text}"

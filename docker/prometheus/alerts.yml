@@ -255,4 +255,4 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has found {{ $value }} damaged or missing objects of tiered partitions"
-          runbook: "`ottla cluster health` names the objects. Put them back into the store, or give up their records and all older ones with `ottla topic trim`."
+          runbook: "`ottla cluster health` names the objects. Put them back into the store, or run `ottla backup repair`."

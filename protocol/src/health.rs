@@ -271,13 +271,13 @@ kinds! {
     TIER_OBJECTS_DAMAGED "tier_objects_damaged" Degraded
         "An object of a tiered partition is damaged or missing"
         | "{count} objects of tiered partitions are damaged or missing"
-        "put the named objects back into the store, or give up their records and all older ones \
-         with `ottla topic trim`";
+        "put the named objects back into the store, or run `ottla backup repair`, which names \
+         what it cannot mend";
     TIER_MISSED_RECORDS "tier_missed_records" Degraded
         "The tier has missed records of 1 partition"
         | "The tier has missed records of {count} partitions"
-        "the leader lacks these records too: let a replica lead that has them, give them and all \
-         older ones up with `ottla topic trim`, or run `ottla cluster acknowledge-losses`";
+        "the leader lacks these records too: run `ottla backup repair`, which copies them from \
+         another replica or archive, or run `ottla cluster acknowledge-losses`";
     COPIES_UNCHECKED "copies_unchecked" Unknown
         "The broker has not checked all its backups, links, tables and tiers since it started"
         "wait; if this lasts, check that the store or the source of the named copy answers";

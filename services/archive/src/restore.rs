@@ -8,7 +8,6 @@ pub mod attach;
 pub mod branch;
 pub mod choice;
 mod copy;
-mod omissions;
 pub mod plan;
 mod schemas;
 pub mod source;
@@ -107,8 +106,6 @@ pub fn prepare(
     if cluster.metadata(Some(&[]), false)?.cluster_id.as_deref() != Some(catalog.cluster_id()) {
         plan.notes.extend(schemas::warning(catalog, &plan.topics)?);
     }
-    let omitted = omissions::tiers(catalog, &newest.topics, &plan, request)?;
-    plan.missing.extend(omitted);
     tiering::fit(cluster, &mut plan)?;
     plan.obstacles
         .extend(steps::create(cluster, &plan.topics, true)?);

@@ -1,0 +1,268 @@
+//! Tests that the objects are enough: a tier is mended after a loss, and restored without backups.
+
+use anyhow::{Context as _, Result, ensure};
+use ottla_compat_tests::rust_client::{self as client, value_record};
+use ottla_compat_tests::tier::{files, releases, with_tier};
+use ottla_compat_tests::upgrade::{ottla, ottla_ok};
+use ottla_testkit::broker::{Broker, Settings};
+use ottla_testkit::wait::{eventually, until_true};
+use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer as _, ThreadedProducer};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tempfile::TempDir;
+
+const TIMEOUT: Duration = Duration::from_secs(90);
+const SMALL_BATCHES: (&str, &str) = ("batch.num.messages", "20");
+
+/// A broker with the tiered topic `t`, which the brokers do not back up.
+struct Source {
+    broker: Broker,
+    archive: TempDir,
+    _data: TempDir,
+}
+
+fn value(offset: i64) -> Vec<u8> {
+    format!("{offset:0500}").into_bytes()
+}
+
+/// Returns the offsets of the committed records, each of which must have its own value.
+fn committed(broker: &Broker, topic: &str) -> Result<Vec<i64>> {
+    let records = client::read_to_end(broker.bootstrap(), topic, 0, &[])?;
+    ensure!(records.iter().all(|it| it.value == Some(value(it.offset))));
+    Ok(records.iter().map(|it| it.offset).collect())
+}
+
+fn offsets_of(object: &Path) -> Option<Range<i64>> {
+    let mut fields = object.file_name()?.to_str()?.split('-').skip(1);
+    let end = fields.next()?.parse().ok()?;
+    Some(fields.next()?.parse().ok()?..end)
+}
+
+impl Source {
+    fn start() -> Result<Source> {
+        let archive = tempfile::tempdir()?;
+        let data = tempfile::tempdir()?;
+        let settings = with_tier(Settings::new(data.path())?, archive.path().display())
+            .with("ottla.archive.interval.ms", 300)
+            .with("ottla.archive.topics.exclude", ".*")
+            .with("ottla.tier.cache.bytes", 0);
+        let broker = Broker::start(settings)?;
+        let configs = [
+            ("remote.storage.enable", "true"),
+            ("local.retention.ms", "100"),
+        ];
+        client::create_topic(broker.bootstrap(), "t", 1, &configs)?;
+        Ok(Source {
+            broker,
+            archive,
+            _data: data,
+        })
+    }
+
+    fn run(&self, arguments: &str) -> Result<String> {
+        ottla_ok(self.broker.bootstrap(), arguments)
+    }
+
+    /// Returns the output of a command that must end with this exit code.
+    fn ends(&self, code: i32, arguments: &str) -> Result<String> {
+        let output = ottla(
+            self.broker.bootstrap(),
+            &format!("{arguments} --timeout 60s"),
+        )?;
+        let text = output.all();
+        ensure!(output.status.code() == Some(code), "{arguments}: {text}");
+        Ok(text)
+    }
+
+    fn produce(&self, offsets: Range<i64>) -> Result<()> {
+        let records = Vec::from_iter(offsets.map(|offset| value_record(&value(offset))));
+        client::produce(self.broker.bootstrap(), "t", 0, &records, &[SMALL_BATCHES]).map(drop)
+    }
+
+    fn produce_cold(&self, offsets: Range<i64>) -> Result<()> {
+        self.produce(offsets.clone())?;
+        releases(self.broker.settings(), "t-0", offsets.end)
+    }
+
+    /// Tiers the records 0 to 199, an aborted transaction whose marker is at 600, and a committed
+    /// one of the same producer from 601 to 999.
+    fn produce_transactions(&self) -> Result<()> {
+        self.produce_cold(0..200)?;
+        let settings = [("transactional.id", "a"), SMALL_BATCHES];
+        let producer: ThreadedProducer<DefaultProducerContext> =
+            client::config(self.broker.bootstrap(), &settings).create()?;
+        producer.init_transactions(TIMEOUT)?;
+        for (offsets, commits) in [(200..600, false), (601..1000, true)] {
+            producer.begin_transaction()?;
+            for value in offsets.map(value) {
+                let record = BaseRecord::<(), _>::to("t").partition(0).payload(&value);
+                producer.send(record).map_err(|(error, _)| error)?;
+            }
+            producer.flush(TIMEOUT)?;
+            match commits {
+                true => producer.commit_transaction(TIMEOUT)?,
+                false => producer.abort_transaction(TIMEOUT)?,
+            }
+        }
+        releases(self.broker.settings(), "t-0", 1001)
+    }
+
+    /// Changes the archive while the broker is down, so that no cache hides the change.
+    fn suffers(self, loss: impl FnOnce(&Path) -> Result<()>) -> Result<Source> {
+        let settings = self.broker.stop()?;
+        loss(self.archive.path())?;
+        let broker = Broker::start(settings)?;
+        Ok(Source { broker, ..self })
+    }
+}
+
+fn objects_with(archive: &Path, offset: i64) -> Vec<PathBuf> {
+    let mut objects = files(archive, "records");
+    objects.retain(|it| offsets_of(it).is_some_and(|it| it.contains(&offset)));
+    objects
+}
+
+fn lose_offset(archive: &Path, offset: i64) -> Result<()> {
+    let objects = objects_with(archive, offset);
+    ensure!(!objects.is_empty(), "no object has offset {offset}");
+    Ok(objects.into_iter().try_for_each(std::fs::remove_file)?)
+}
+
+fn lose_index(archive: &Path) -> Result<()> {
+    Ok(std::fs::remove_dir_all(archive.join("tier"))?)
+}
+
+#[test]
+fn one_command_rebuilds_the_marker_the_identity_and_the_index() -> Result<()> {
+    let source = Source::start()?;
+    source.produce_transactions()?;
+    let source = source.suffers(|archive| {
+        std::fs::remove_file(archive.join("ottla-archive.json"))?;
+        std::fs::remove_dir_all(archive.join("keeper"))?;
+        lose_index(archive)
+    })?;
+    let text = source.ends(0, "backup repair")?;
+    ensure!(
+        text.contains("identity") && text.contains("marker"),
+        "{text}"
+    );
+    let expected = Vec::from_iter((0..200).chain(601..1000));
+    ensure!(committed(&source.broker, "t")? == expected);
+    source.produce_cold(1001..1100)?;
+    let text = source.ends(0, "backup repair")?;
+    ensure!(text.contains("needs no repair"), "{text}");
+
+    // An empty location may be a mount that is gone, and a foreign one is not ours to mark.
+    let other = tempfile::tempdir()?;
+    let repair = format!("backup repair {}", other.path().display());
+    ensure!(source.run(&repair).is_err());
+    std::fs::write(other.path().join("photo.jpg"), "x")?;
+    ensure!(source.run(&repair).is_err());
+    ensure!(std::fs::read_dir(other.path())?.count() == 1);
+    Ok(())
+}
+
+#[test]
+fn a_leader_rebuilds_its_index_in_an_archive_that_lacks_the_last_uploads() -> Result<()> {
+    let source = Source::start()?;
+    source.produce_cold(0..300)?;
+    let keeps_local = [("local.retention.ms", "3600000")];
+    client::alter_topic(source.broker.bootstrap(), "t", &keeps_local)?;
+    source.produce(300..900)?;
+    let is_uploaded = |source: &Source| !objects_with(source.archive.path(), 600).is_empty();
+    until_true("the records are uploaded", || Ok(is_uploaded(&source)))?;
+    let source = source.suffers(|archive| {
+        lose_offset(archive, 600)?;
+        lose_index(archive)
+    })?;
+    until_true("the index and the object are back", || {
+        Ok(is_uploaded(&source) && !files(source.archive.path(), "root").is_empty())
+    })?;
+    eventually(|| {
+        ensure!(committed(&source.broker, "t")? == Vec::from_iter(0..900));
+        Ok(())
+    })
+}
+
+#[test]
+fn a_damaged_object_is_mended_from_a_second_archive() -> Result<()> {
+    let source = Source::start()?;
+    source.produce_transactions()?;
+    let spare = tempfile::tempdir()?;
+    let spare = spare.path().display();
+    source.run(&format!("backup create {spare} --topics t"))?;
+    let source = source.suffers(|archive| {
+        for object in objects_with(archive, 600) {
+            let mut bytes = std::fs::read(&object)?;
+            *bytes.last_mut().context("an object has bytes")? ^= 1;
+            std::fs::write(object, bytes)?;
+        }
+        Ok(())
+    })?;
+    let text = source.ends(8, "backup repair")?;
+    ensure!(text.contains("--skip t:0:"), "{text}");
+    // A skip gives up nothing that a source has.
+    source.ends(
+        0,
+        &format!("backup repair --from {spare} --skip t:0:0-1000"),
+    )?;
+    let expected = Vec::from_iter((0..200).chain(601..1000));
+    ensure!(committed(&source.broker, "t")? == expected);
+    Ok(())
+}
+
+#[test]
+fn a_skip_keeps_the_older_records_and_the_outcome_of_a_transaction() -> Result<()> {
+    let source = Source::start()?;
+    source.produce_transactions()?;
+    source.run("backup create --topics t")?;
+    let source = source.suffers(|archive| lose_offset(archive, 600))?;
+    source.ends(8, "backup repair --skip t:0:0-199")?;
+    source.ends(0, "backup repair --skip t:0:0-1000")?;
+    let left = committed(&source.broker, "t")?;
+    let resumes_at = *left.get(200).context("the later records are gone")?;
+    let expected = Vec::from_iter((0..200).chain(resumes_at..1000));
+    ensure!(
+        (601..800).contains(&resumes_at) && left == expected,
+        "{left:?}"
+    );
+
+    // The backup from before the loss is not whole, and the next one has what the log has.
+    ensure!(source.run("backup restore --rename t=r").is_err());
+    source.run("backup create --topics t")?;
+    source.run("backup restore --rename t=r")?;
+    ensure!(committed(&source.broker, "r")? == expected);
+    Ok(())
+}
+
+#[test]
+fn a_tier_without_backups_is_restored_by_its_id_and_with_the_whole_cluster() -> Result<()> {
+    let source = Source::start()?;
+    source.produce_cold(0..200)?;
+    let halfway = client::time_between();
+    source.produce_cold(200..400)?;
+    let archive = source.archive.path();
+    let restore = format!("backup restore {}", archive.display());
+    let mut ids = std::fs::read_dir(archive.join("tier"))?;
+    let id = ids.next().context("a tier")??.file_name();
+    let id = id.to_string_lossy();
+    let target = Broker::start_ours(|settings| settings)?;
+    let run = |options: &str| ottla_ok(target.bootstrap(), &format!("{restore}{options}"));
+    run(&format!(" --rename {id}=by-id"))?;
+    ensure!(committed(&target, "by-id")? == Vec::from_iter(0..400));
+
+    client::create_topic(source.broker.bootstrap(), "other", 1, &[])?;
+    source.run("cluster config --set ottla.archive.topics.exclude=t")?;
+    eventually(|| run(" --topics other --dry-run"))?;
+    run("")?;
+    ensure!(committed(&target, "t")? == Vec::from_iter(0..400));
+    run(&format!(" --rename {id}=then --at {halfway}"))?;
+    ensure!(committed(&target, "then")? == Vec::from_iter(0..200));
+
+    source.broker.stop()?;
+    lose_index(archive)?;
+    run(" --rename t=no-index")?;
+    ensure!(committed(&target, "no-index")? == Vec::from_iter(0..400));
+    Ok(())
+}
