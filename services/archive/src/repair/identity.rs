@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::EARLIEST;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
-use ottla_store::{Marker, Store};
+use ottla_store::{Marker, MarkerKind, Store, owner};
 use serde_json::Value;
 
 use super::{Live, Report};
@@ -45,7 +45,8 @@ pub(super) fn open(
                      written; check the URL and the mount",
                 ));
             };
-            if own_id.as_ref().is_some_and(|own| *own != id) {
+            let owner = owner::read(&store, MarkerKind::Archive)?.map(|it| it.cluster_id);
+            if own_id.as_ref().is_some_and(|own| *own != id) && own_id != owner {
                 let what = format!("{} is the archive of cluster {id:?}", store.url());
                 return Err(
                     Error::new(Reason::ForeignArchive, ErrorKind::Conflict, what)
