@@ -39,6 +39,7 @@ pub mod replay;
 pub mod replicas;
 pub mod report;
 pub mod requests;
+pub mod restore;
 pub mod scale;
 pub mod scaling;
 #[cfg(feature = "librdkafka")]

@@ -4,8 +4,8 @@ use anyhow::Result;
 use clap::{Args, Parser, Subcommand};
 use ottla_bench::options::Common;
 use ottla_bench::{
-    backup, compaction, fleet, fsync, groups, http, queue, replicas, schemas, side_by_side, single,
-    sync, tables, tier, tls, views,
+    backup, compaction, fleet, fsync, groups, http, queue, replicas, restore, schemas,
+    side_by_side, single, sync, tables, tier, tls, views,
 };
 use std::path::PathBuf;
 
@@ -83,6 +83,8 @@ enum Command {
     Tier(tier::Plan),
     /// Count and price the requests to a bucket under a trickle; needs SeaweedFS and curl
     Requests(ottla_bench::requests::Plan),
+    /// Measure restores with --attach from a slow S3 server; needs SeaweedFS and curl
+    Restore(restore::Plan),
     /// Measure the cost of keeping a topic as an Iceberg table; needs curl
     Tables(tables::Plan),
     /// Send pre-encoded batches to a running broker
@@ -149,6 +151,7 @@ fn main() -> Result<()> {
         Command::Queue(plan) => queue::run(&plan),
         Command::Tier(plan) => tier::run(&plan),
         Command::Requests(plan) => ottla_bench::requests::run(&plan),
+        Command::Restore(plan) => restore::run(&plan),
         Command::Tables(plan) => tables::run(&plan),
         Command::Produce(arguments) => single::produce(&arguments),
     }

@@ -45,13 +45,13 @@ pub struct Plan {
     round: Duration,
 }
 
-const HISTORY: &str = "history";
+pub(crate) const HISTORY: &str = "history";
 const LIVE: &str = "live";
 const BATCH_BYTES: usize = 65_536;
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(600);
 /// The default of `remote.log.reader.threads`.
 const PARALLEL_DOWNLOADS: &str = "10";
-const ANY_DISK: &str = "ottla.disk.warning.free.bytes=0";
+pub(crate) const ANY_DISK: &str = "ottla.disk.warning.free.bytes=0";
 
 struct Run<'a> {
     plan: &'a Plan,
@@ -250,7 +250,7 @@ fn rate(bytes: u64, elapsed: Duration) -> f64 {
     bytes as f64 / 1e6 / elapsed.as_secs_f64()
 }
 
-fn fill(peer: &Peer, bytes: u64) -> Result<()> {
+pub(crate) fn fill(peer: &Peer, bytes: u64) -> Result<()> {
     let load = replay::Load::new(&peer.bootstrap, HISTORY, BATCH_BYTES, bytes);
     replay::run(&load).map(drop)
 }
@@ -278,7 +278,7 @@ fn read_from_disk(peer: &Peer) -> Result<drain::Outcome> {
 }
 
 /// Waits until only the tier has the history.
-fn wait_until_released(peer: &Peer) -> Result<()> {
+pub(crate) fn wait_until_released(peer: &Peer) -> Result<()> {
     let (series, began) = (
         format!("ottla_tier_local_bytes{{topic=\"{HISTORY}\"}} "),
         Instant::now(),

@@ -9,6 +9,7 @@ mod defaults;
 mod instructions;
 mod queue;
 mod requests;
+mod restore;
 mod scenarios;
 mod tables;
 mod tier;

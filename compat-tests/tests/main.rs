@@ -47,6 +47,7 @@ mod streams_groups;
 mod tables;
 mod three_brokers;
 mod tier;
+mod tier_attach;
 mod tier_backup;
 mod tier_forks;
 mod tier_observe;

@@ -1,0 +1,210 @@
+//! Tests `ottla backup restore --attach`: a new broker reads the objects of a lost one in place.
+
+use anyhow::{Context as _, Result, ensure};
+use ottla_compat_tests::rust_client::{self as client, value_record};
+use ottla_compat_tests::tier::{files, releases, with_tier};
+use ottla_compat_tests::upgrade::{ottla, ottla_ok};
+use ottla_testkit::broker::{Broker, Settings};
+use ottla_testkit::wait::{eventually, until_true};
+use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer as _, ThreadedProducer};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tempfile::TempDir;
+
+const TIMEOUT: Duration = Duration::from_secs(90);
+const TIERED: &[(&str, &str)] = &[
+    ("remote.storage.enable", "true"),
+    ("local.retention.ms", "100"),
+];
+
+fn value(number: i64) -> String {
+    format!("{number:0500}")
+}
+
+/// A broker with its own disk, which uses the archive in a directory.
+struct Site {
+    broker: Broker,
+    archive: PathBuf,
+    _data: TempDir,
+}
+
+impl Site {
+    fn start(archive: &Path) -> Result<Site> {
+        let data = tempfile::tempdir()?;
+        let settings = with_tier(Settings::new(data.path())?, archive.display())
+            .with("ottla.archive.interval.ms", 300)
+            .with("offsets.topic.num.partitions", 1);
+        Ok(Site {
+            broker: Broker::start(settings)?,
+            archive: archive.to_owned(),
+            _data: data,
+        })
+    }
+
+    /// Starts the first broker, with the tiered topic `t`.
+    fn first(archive: &TempDir) -> Result<Site> {
+        let site = Site::start(archive.path())?;
+        client::create_topic(site.broker.bootstrap(), "t", 1, TIERED)?;
+        Ok(site)
+    }
+
+    /// Kills the broker, deletes its disk, and starts another one.
+    fn lose(self) -> Result<Site> {
+        self.broker.kill()?;
+        Site::start(&self.archive)
+    }
+
+    fn run(&self, arguments: &str) -> Result<String> {
+        ottla_ok(self.broker.bootstrap(), arguments).with_context(|| self.log_tail())
+    }
+
+    fn log_tail(&self) -> String {
+        self.broker.settings().log_tail()
+    }
+
+    fn refuses(&self, arguments: &str, why: &str) -> Result<()> {
+        let output = ottla(self.broker.bootstrap(), arguments)?;
+        let said = output.all();
+        ensure!(!output.status.success() && said.contains(why), "{said}");
+        Ok(())
+    }
+
+    /// Restores, and returns how many objects were attached.
+    fn attach(&self, more: &str) -> Result<usize> {
+        let arguments = format!("backup restore --attach {more}");
+        let output = ottla(self.broker.bootstrap(), arguments.trim())?;
+        let said = output.all();
+        ensure!(output.status.success(), "{said}\n{}", self.log_tail());
+        let (_, rest) = said.split_once("objects of \"t\": ").context("a note")?;
+        Ok(rest.split(' ').next().unwrap_or_default().parse()?)
+    }
+
+    fn produce(&self, numbers: Range<i64>) -> Result<()> {
+        let records = Vec::from_iter(numbers.map(|it| value_record(value(it).as_bytes())));
+        let settings = [("batch.num.messages", "20")];
+        client::produce(self.broker.bootstrap(), "t", 0, &records, &settings).map(drop)
+    }
+
+    /// Leaves the transaction open.
+    fn transact(&self, numbers: Range<i64>) -> Result<ThreadedProducer<DefaultProducerContext>> {
+        let settings = [("transactional.id", "x"), ("batch.num.messages", "20")];
+        let producer: ThreadedProducer<DefaultProducerContext> =
+            client::config(self.broker.bootstrap(), &settings).create()?;
+        producer.init_transactions(TIMEOUT)?;
+        producer.begin_transaction()?;
+        for value in numbers.map(value) {
+            let record = BaseRecord::<(), _>::to("t").partition(0).payload(&value);
+            producer.send(record).map_err(|(error, _)| error)?;
+        }
+        producer.flush(TIMEOUT)?;
+        Ok(producer)
+    }
+
+    fn releases(&self, offset: i64) -> Result<()> {
+        releases(self.broker.settings(), "t-0", offset)
+    }
+
+    fn wait_for_backup(&self) -> Result<()> {
+        let time = client::time_between();
+        let plan = format!("backup restore --rename t=x --at {time} --dry-run");
+        eventually(|| self.run(&plan)).map(drop)
+    }
+
+    /// Fails unless the committed records have exactly these numbers.
+    fn has(&self, numbers: impl Iterator<Item = i64>) -> Result<()> {
+        let settings = [("isolation.level", "read_committed")];
+        let mut found = Vec::<i64>::new();
+        for record in client::read_to_end(self.broker.bootstrap(), "t", 0, &settings)? {
+            found.push(String::from_utf8(record.value.unwrap_or_default())?.parse()?);
+        }
+        ensure!(found.iter().copied().eq(numbers), "{found:?}");
+        Ok(())
+    }
+}
+
+#[test]
+fn a_tier_is_attached_only_after_a_take_over_and_again_after_a_second_loss() -> Result<()> {
+    let archive = tempfile::tempdir()?;
+    let site = Site::first(&archive)?;
+    site.produce(0..2000)?;
+    site.releases(2000)?;
+    site.wait_for_backup()?;
+    site.refuses("backup restore --attach", "E2212")?;
+
+    let site = site.lose()?;
+    site.refuses("backup restore --attach", "E2212")?;
+    site.run("backup take-over")?;
+    ensure!(site.attach("")? > 4);
+    site.has(0..2000)?;
+    site.produce(2000..2500)?;
+    site.releases(2500)?;
+    site.wait_for_backup()?;
+    site.run("backup verify")?;
+
+    let site = site.lose()?;
+    site.refuses("backup restore --attach", "E2212")?;
+    site.run("backup take-over")?;
+    ensure!(site.attach("")? > 4);
+    let site = Site {
+        broker: Broker::start(site.broker.kill()?)?,
+        ..site
+    };
+    site.has(0..2500)?;
+    site.run("topic delete t --yes")?;
+    site.refuses("backup restore --attach --branch 0", "cannot be attached")
+}
+
+#[test]
+fn an_attached_topic_is_as_it_was_at_the_restore_time() -> Result<()> {
+    let archive = tempfile::tempdir()?;
+    let site = Site::first(&archive)?;
+    // Each of the three transactions has a marker, and spans several objects.
+    site.transact(0..400)?.abort_transaction(TIMEOUT)?;
+    site.transact(400..800)?.commit_transaction(TIMEOUT)?;
+    site.produce(800..1600)?;
+    let open = site.transact(1600..2000)?;
+    site.produce(2000..2400)?;
+    let time = client::time_between();
+    open.commit_transaction(TIMEOUT)?;
+    drop(open);
+    site.produce(2400..2800)?;
+    site.releases(2803)?;
+    site.wait_for_backup()?;
+    // The trim ends inside the aborted transaction, and takes objects out of the index.
+    site.run("topic trim t --before 300 --yes")?;
+    let is_trimmed = |root: &PathBuf| root.to_string_lossy().contains("-00000000000000000300-");
+    until_true("the index is trimmed", || {
+        Ok(files(archive.path(), "root").iter().any(is_trimmed))
+    })?;
+    site.wait_for_backup()?;
+
+    let site = site.lose()?;
+    site.run("backup take-over")?;
+    ensure!(site.attach(&format!("--at {time}"))? > 4);
+    let restored = || (400..1600).chain(2000..2400);
+    site.has(restored())?;
+    // The new cluster gives out the lost one's producer ids again.
+    site.transact(5000..5100)?.commit_transaction(TIMEOUT)?;
+    site.releases(2504)?;
+    site.has(restored().chain(5000..5100))
+}
+
+#[test]
+fn a_missing_object_fails_the_restore_instead_of_its_readers() -> Result<()> {
+    let archive = tempfile::tempdir()?;
+    let site = Site::first(&archive)?;
+    site.produce(0..2000)?;
+    site.releases(2000)?;
+    site.wait_for_backup()?;
+    let site = site.lose()?;
+    for object in files(archive.path(), "records") {
+        let name = object.file_name().context("a name")?.to_string_lossy();
+        let fields = Vec::from_iter(name.split('-'));
+        if (fields[2].parse::<i64>()?..fields[1].parse()?).contains(&700) {
+            std::fs::remove_file(&object)?;
+        }
+    }
+    site.run("backup take-over")?;
+    site.refuses("backup restore --attach", "are missing from the archive")
+}
