@@ -483,6 +483,23 @@ fn every_copy_has_each_committed_record_or_reports_its_loss() {
 }
 
 #[test]
+fn no_record_is_lost_to_lost_disks_a_clone_or_lost_objects() {
+    let mishaps = [
+        (8, "lost clusters restored"),
+        (12, "tiers attached"),
+        (20, "records written to a clone"),
+        (24, "losses of objects mended"),
+        (28, "tiers restored without backups"),
+    ];
+    in_parallel(mishaps.len() as u64, |number| {
+        let (seed, what) = mishaps[number as usize];
+        let ran = copies::run(seed, None);
+        let met = ran.unwrap_or_else(|failure| panic!("seed {seed}: {failure}"));
+        assert!(met.get(what) > Some(&0), "seed {seed} has no {what}");
+    });
+}
+
+#[test]
 fn each_check_of_copies_fails_when_its_rule_is_broken_on_purpose() {
     in_parallel(Defect::FOR_COPIES.len() as u64, |number| {
         let defect = Defect::FOR_COPIES[number as usize];
@@ -499,6 +516,7 @@ fn each_check_of_copies_fails_when_its_rule_is_broken_on_purpose() {
             Defect::HealthNeverRecovers => "still reports",
             Defect::ThreadsAreNotEnded => "the end of all temporary threads",
             Defect::ObjectsAreNotDeleted => "leaks in east",
+            Defect::OwnersAreForgotten => "does not own the archive",
             _ => "does not restore",
         };
         let found = (0..6).find(|seed| {

@@ -4,12 +4,14 @@
 //! Each broker runs the real services on simulated threads (`copies/host.rs`). An operator, on
 //! threads of its own, uses the same functions as the command line, and reads every copy for the
 //! oracle (`copies/oracle.rs`). The simulator's own thread steps the brokers, the producers and the
-//! stores, and injects the faults. `copies/avoided.rs` lists what no run does.
+//! stores, and injects the faults. Some runs end with a mishap (`copies/mishaps.rs`).
+//! `copies/avoided.rs` lists what no run does.
 
 mod avoided;
 mod defects;
 mod faults;
 pub(super) mod host;
+mod mishaps;
 mod operator;
 mod oracle;
 mod routes;
@@ -59,6 +61,7 @@ struct Run {
     /// The clusters cannot reach each other until this time.
     split_until: Duration,
     operator: Process,
+    clone_operator: Option<Process>,
     /// It is the last field, because it must outlive every process.
     scheduler: Rc<Scheduler>,
 }
@@ -106,6 +109,7 @@ impl Run {
             planted: Planted::new(defect),
             split_until: Duration::ZERO,
             operator: scheduler.process("operator", &shared.clock, rng.random()),
+            clone_operator: None,
             scheduler,
             shared,
             rng,
@@ -144,6 +148,7 @@ impl Run {
     fn step(&mut self) -> Result<(), Violation> {
         let passed_ms = STEPS_MS[self.rng.random_range(0..STEPS_MS.len())];
         self.shared.clock.advance(Duration::from_millis(passed_ms));
+        self.carry_out_order();
         self.planted.step(&self.sites[0]);
         for site in &mut self.sites {
             site.step(&self.shared)?;

@@ -169,6 +169,8 @@ pub enum Defect {
     HealthNeverRecovers,
     /// A thread of a link outlives the link.
     ThreadsAreNotEnded,
+    /// An archive does not remember its owner, so any cluster with the same id writes to it.
+    OwnersAreForgotten,
 }
 
 impl Defect {
@@ -238,7 +240,7 @@ impl Defect {
         Defect::TheBudgetIsIgnored,
     ];
     /// The defects that the [`super::copies`] simulation detects.
-    pub const FOR_COPIES: [Defect; 15] = [
+    pub const FOR_COPIES: [Defect; 16] = [
         Defect::HoldsIgnoreTruncations,
         Defect::TableHoldsIgnoreTruncations,
         Defect::LinksDeleteWithoutWaiting,
@@ -252,6 +254,7 @@ impl Defect {
         Defect::HoldsAreNeverReleased,
         Defect::HealthNeverRecovers,
         Defect::ThreadsAreNotEnded,
+        Defect::OwnersAreForgotten,
         Defect::ObjectsAreNotDeleted,
         Defect::DeletionsTakeTheNextObject,
     ];

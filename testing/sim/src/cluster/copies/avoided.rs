@@ -3,10 +3,6 @@
 //!
 //! The product has known defects in these cases:
 //!
-//! - Two clusters with the same id write one archive, as after a restart with empty disks or a
-//!   clone of the disks. Here each cluster keeps its metadata and has stores of its own.
-//! - A store loses an object, or an archive is moved. Here the stores only fail, hang and vanish.
-//! - A tier without backups is restored. Here only backups are restored.
 //! - The last records of a purged topic may be missed without a report. Here only the final cleanup
 //!   purges.
 //! - So may the first records of a mirror whose link is deleted before its first backup. Here only
@@ -20,6 +16,7 @@
 //! - The operator's commands are lost in a recovery of the quorum. Here they end before it.
 //! - A copy has a shorter retention than its source. And the archive and the table of a topic that
 //!   a failback has truncated or replaced need not have its earlier records here.
+//! - A mishap meets other faults or a link. Here it follows the audit of a single cluster.
 //! - The cases of [`restrict`].
 //!
 //! The simulator cannot run these:
@@ -28,7 +25,10 @@
 //!   brokers answer state queries as if they had no archive.
 //! - The brokers look for a tombstone's key in other partitions. Here a key stays in its partition.
 //! - Tables have schemas or a catalog, or brokers run below feature level 2.
+//!
+//! The operator has no action that moves an archive, or starts a clone while its original is down.
 
+use super::mishaps::Mishap;
 use super::scenario::Scenario;
 
 /// Removes the features that a run must not combine with its others.
@@ -40,6 +40,12 @@ pub(super) fn restrict(scenario: &mut Scenario) {
         // A planned failover holds the producers too.
         if let Some(overthrow) = &mut scenario.overthrow {
             overthrow.follows_trim = false;
+        }
+    }
+    // The table of a restored topic begins with the records that its log still has.
+    if matches!(scenario.mishap, Some(Mishap::LostDisks { .. })) {
+        for topic in &mut scenario.topics {
+            topic.table = None;
         }
     }
     // A low disk purges a deleted topic.

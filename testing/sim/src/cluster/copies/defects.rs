@@ -17,6 +17,7 @@ use ottla_store::fake::{Objects, apply};
 use ottla_store::{Operation, Request, Response};
 use serde_json::Value;
 
+use super::mishaps::Mishap;
 use super::oracle::{Side, TableKind, Topic};
 use super::scenario::{Overthrow, RETENTION_MS, Scenario, expiring_topic, unclean_topic};
 use super::site::Site;
@@ -76,6 +77,10 @@ pub(super) fn scenario_for(defect: Defect) -> Scenario {
         }
         Defect::CopiesListNoAborts => scenario.has_transactions = true,
         Defect::DeletionsTakeTheNextObject => scenario.has_prunes = true,
+        Defect::OwnersAreForgotten => {
+            topic.retention_ms = None;
+            scenario.mishap = Some(Mishap::LostDisks { attaches: false });
+        }
         _ => {}
     }
     scenario.topics.push(topic);
@@ -188,6 +193,13 @@ pub(super) fn apply_to_archive(
         objects.insert(request.path.clone(), Bytes::from(json));
     }
     response
+}
+
+/// Removes all that shows an empty cluster that the archive is not its own.
+pub(super) fn forget_owner(defect: Option<Defect>, objects: &mut Objects) {
+    if defect == Some(Defect::OwnersAreForgotten) {
+        objects.retain(|path, _| !path.starts_with("owner/") && !path.starts_with("keeper/mark-"));
+    }
 }
 
 /// If the request deletes an object of records, removes the next one of its partition.

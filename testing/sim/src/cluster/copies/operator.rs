@@ -7,6 +7,7 @@
 mod audit;
 mod commands;
 mod failover;
+mod mishaps;
 mod names;
 mod reads;
 mod restores;

@@ -5,6 +5,7 @@ use bytes::Bytes;
 
 use super::defects;
 use super::host::LOOPBACK;
+use super::mishaps::CLONE;
 use super::site::Site;
 use crate::blocking::{Endpoint, Routes};
 use crate::cluster::Defect;
@@ -37,7 +38,8 @@ impl Routes for Wires<'_> {
             LOOPBACK => from,
             _ => to.split('.').next().unwrap_or(to),
         };
-        let Some((site, machine)) = self.find(host) else {
+        let in_clone = from.starts_with(CLONE).then(|| host.replace("east", CLONE));
+        let Some((site, machine)) = self.find(in_clone.as_deref().unwrap_or(host)) else {
             return Endpoint::Down;
         };
         let is_cut = match self.find(from) {

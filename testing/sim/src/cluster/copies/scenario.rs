@@ -7,6 +7,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 
 use super::avoided;
+use super::mishaps::{self, Mishap};
 use super::oracle::{Side, TableKind, Topic};
 
 /// It is shorter than an outage of a store, so that only the holds keep the records.
@@ -73,6 +74,8 @@ pub(super) struct Scenario {
     pub(super) overthrow: Option<Overthrow>,
     /// The cluster whose quorum is recovered after the faults.
     pub(super) recovery: Option<Side>,
+    /// What happens after the audit.
+    pub(super) mishap: Option<Mishap>,
 }
 
 pub(super) fn expiring_topic() -> Topic {
@@ -155,7 +158,9 @@ impl Scenario {
             odd_broker: (kind == 4 || rng.random_ratio(1, 4)).then(|| (any_side(rng), oddity)),
             overthrow: is_unclean.then_some(overthrow),
             recovery: has_recovery.then(|| any_side(rng)),
+            mishap: None,
         };
+        mishaps::add(seed, &mut scenario);
         avoided::restrict(&mut scenario);
         scenario
     }

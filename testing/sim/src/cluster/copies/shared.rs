@@ -13,6 +13,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 
 use super::defects;
+use super::mishaps::Order;
 use super::oracle::{Archive, Oracle, Side};
 use super::scenario::Scenario;
 use crate::clock::SimClock;
@@ -52,6 +53,8 @@ pub(super) struct Control {
     /// The number of the operator's running threads.
     pub(super) operators: u32,
     pub(super) restores: u64,
+    /// The simulator's thread takes it at its next step.
+    pub(super) order: Option<Order>,
     /// The first rule that the operator has found broken.
     pub(super) violation: Option<Violation>,
 }
@@ -119,6 +122,7 @@ impl Shared {
                 is_writing: [false; 2],
                 operators: 0,
                 restores: 0,
+                order: None,
                 violation: None,
             }),
             history: Mutex::default(),

@@ -66,10 +66,15 @@ impl Operator {
         if scenario.is_archived && scenario.has_deletions {
             self.check_reused_name()?;
         }
+        if let Some(mishap) = scenario.mishap {
+            self.go_through(mishap)?;
+            // The archive may keep the objects of other branches, which the cleanup calls leaks.
+            return self.until(|it| it.purge_topics(Side::East));
+        }
         self.clean_up(&sides)
     }
 
-    fn check_log_and_table(&mut self, side: Side, topic: &Topic) -> Verdict {
+    pub(super) fn check_log_and_table(&mut self, side: Side, topic: &Topic) -> Verdict {
         let mut cluster = self.connect(side)?;
         let log = self.read_log(&mut cluster, side, topic)?;
         let mut table = None;
@@ -161,7 +166,7 @@ impl Operator {
         Ok(())
     }
 
-    fn check_health(&mut self, side: Side) -> Verdict<Health> {
+    pub(super) fn check_health(&mut self, side: Side) -> Verdict<Health> {
         let mut cluster = self.connect(side)?;
         let health = self.survey(&mut cluster, side)?;
         self.shared.oracle.lock().check_health(&health)?;

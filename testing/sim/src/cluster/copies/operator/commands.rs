@@ -299,14 +299,14 @@ impl Operator {
     }
 }
 
-fn cluster_id(cluster: &mut Cluster) -> Verdict<String> {
+pub(super) fn cluster_id(cluster: &mut Cluster) -> Verdict<String> {
     let metadata = cluster.metadata(Some(&[]), false)?;
     let id = metadata.cluster_id.as_deref().map(str::to_owned);
     id.ok_or_else(|| Finding::NotYet("the cluster has no id".to_owned()))
 }
 
 /// The oracle sees the backup's manifest in the store.
-fn create_backup(cluster: &mut Cluster, catalog: &Catalog, topics: &[Topic]) -> Verdict {
+pub(super) fn create_backup(cluster: &mut Cluster, catalog: &Catalog, topics: &[Topic]) -> Verdict {
     let is_wanted = |name: &str| topics.iter().any(|topic| topic.name == name);
     let created = backup::create(cluster, catalog, &is_wanted, false, None, &mut |_| true)?;
     let error = created.errors.into_iter().next();

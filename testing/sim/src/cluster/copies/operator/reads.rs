@@ -50,7 +50,7 @@ pub(super) fn find_topic_id(cluster: &mut Cluster, name: &str) -> Verdict<Option
     Ok(Some(TopicId(topic.topic_id)))
 }
 
-fn topic_id(cluster: &mut Cluster, name: &str) -> Verdict<TopicId> {
+pub(super) fn topic_id(cluster: &mut Cluster, name: &str) -> Verdict<TopicId> {
     let id = find_topic_id(cluster, name)?;
     id.ok_or_else(|| Finding::NotYet(format!("{name} does not exist")))
 }
