@@ -1,5 +1,5 @@
-//! Goes through the mishap with which a run ends (`copies/mishaps.rs`), and has the steps and the
-//! checks that the mishaps share.
+//! Goes through the mishap with which a run ends (`cluster/copies/mishaps.rs`), and has the steps
+//! and the checks that the mishaps share.
 
 mod cloned_disks;
 mod lost_disks;
