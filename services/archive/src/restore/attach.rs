@@ -128,8 +128,8 @@ impl LostTiers {
         floors
     }
 
-    /// Completes the logs, which were read above the floors, and fits the prefixes to
-    /// their offsets.
+    /// Completes the logs, which were read above the floors, and fits the prefixes to their
+    /// offsets.
     pub(super) fn join(
         &mut self,
         catalog: &Catalog,
@@ -224,11 +224,11 @@ fn joined(
         .first()
         .map_or(log.offsets.end, |it| it.offsets().start);
     let expired = lost_tier::parts_within(catalog, of, marks.generation, start..first)?;
-    let tiered = prefix.entries.iter().map(|entry| object_of(of, entry));
-    let all = expired
+    let tiered = prefix
+        .entries
         .iter()
-        .cloned()
-        .chain(tiered.flatten().map(Part::Object));
+        .filter_map(|entry| object_of(of, entry));
+    let all = expired.iter().cloned().chain(tiered.map(Part::Object));
     let earlier = within(all, &(start..floor));
     if !expired::prepend(catalog, &expired, &mut prefix)? {
         prefix.entries.clear();

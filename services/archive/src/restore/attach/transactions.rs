@@ -24,12 +24,7 @@ pub(super) fn settled_end(
     earlier: &[Part],
 ) -> Outcome<i64> {
     let marks = topic.offsets(partition);
-    let changed = log
-        .torn
-        .iter_from(0)
-        .next()
-        .into_iter()
-        .chain(log.plain_end);
+    let changed = log.torn.first().into_iter().chain(log.plain_end);
     let unchanged_to = changed.fold(log.offsets.end, i64::min);
     let beyond = log.offsets.end..marks.end;
     let later = parts_within(
