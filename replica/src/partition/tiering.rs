@@ -443,7 +443,7 @@ impl Partition {
         };
         self.with_lock_timeout(|inner, _| {
             let log = inner.log()?;
-            Ok(divergence(log, &tier).unwrap_or(log.log_end_offset().min(offsets.end)))
+            Ok(divergence(log, &tier).unwrap_or_else(|| log.log_end_offset().min(offsets.end)))
         })
     }
 

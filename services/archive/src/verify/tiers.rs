@@ -106,7 +106,7 @@ fn of_latest_branch(
     roots: Vec<IndexName>,
 ) -> Outcome<Vec<IndexName>> {
     let owner = catalog.owner().filter(|_| !catalog.has_writer());
-    let writer = catalog.on_branch(owner.map_or(catalog.branch(), |record| record.owner));
+    let writer = catalog.on_branch(owner.map_or_else(|| catalog.branch(), |record| record.owner));
     let mut line = BTreeSet::from_iter(writer.ancestry().iter().map(|claim| claim.branch));
     line.insert(Branch::FIRST);
     let mut by_branch: BTreeMap<Branch, Vec<IndexName>> = BTreeMap::new();
