@@ -218,6 +218,50 @@ fn an_unclean_election_picks_the_longest_running_log_and_is_recorded() {
     }
 }
 
+/// Broker 3 has led alone and failed, broker 1 was elected uncleanly, and then all have restarted.
+/// Returns the leader epoch of that election too.
+fn restart_after_unclean_election() -> (Story, i32) {
+    let mut story = Story::after_blackout();
+    story.start_unclean(&[1]);
+    let partitions = vec![(story.id, 0)];
+    story.cluster.run(&Command::elect_unclean(partitions));
+    let (leader, _, elected_in) = state(&story.cluster, story.id);
+    assert_eq!(leader, 1);
+    story.start_unclean(&[1, 2, 3]);
+    assert_eq!(eligible(&story.cluster, story.id), [1]);
+    (story, elected_in)
+}
+
+#[test]
+fn a_history_that_an_unclean_election_has_discarded_loses_wherever_it_starts() {
+    for (offsets, last_epoch) in [(0..100, 0), (70..100, 0), (100..100, 0), (100..100, -1)] {
+        let (mut story, elected_in) = restart_after_unclean_election();
+        story.report(1, 0..40, elected_in);
+        story.report(2, 0..30, 0);
+        let leader = story.report(3, offsets.clone(), last_epoch);
+        assert_eq!(leader, 1, "{offsets:?} of epoch {last_epoch}");
+    }
+}
+
+#[test]
+fn the_emptied_log_of_an_unclean_leader_is_ahead_of_its_follower_and_of_the_discarded_history() {
+    for knows_epoch in [true, false] {
+        let (mut story, elected_in) = restart_after_unclean_election();
+        story.report(1, 50..50, if knows_epoch { elected_in } else { -1 });
+        story.report(2, 0..40, elected_in);
+        assert_eq!(story.report(3, 0..100, 0), 1, "{knows_epoch}");
+    }
+}
+
+#[test]
+fn an_emptied_log_outside_the_elr_is_ahead_if_no_election_has_discarded_records() {
+    let mut story = Story::after_blackout();
+    story.start_unclean(&[1, 2, 3]);
+    story.report(1, 70..70, -1);
+    story.report(2, 0..40, 0);
+    assert_eq!(story.report(3, 0..50, 0), 1);
+}
+
 /// Two of three brokers restart after a crash of all, before the third one is fenced.
 fn two_of_three_restart(back: [i32; 2], is_intact: bool) -> Story {
     let (cluster, id) = shared();
