@@ -239,7 +239,7 @@ pub struct ReplicaEnd {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LogEnd {
     pub start_offset: Offset,
-    /// The leader epoch of the last record; `NONE` if the log is empty.
+    /// The leader epoch of the last record, even if that was deleted; `NONE` if it is unknown.
     pub last_epoch: LeaderEpoch,
     pub end_offset: Offset,
 }

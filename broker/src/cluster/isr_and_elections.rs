@@ -185,7 +185,7 @@ fn log_ends(parts: &Parts) -> Vec<LogEnds> {
             let Some(replica) = parts.partitions.get(&topic.name, index) else {
                 continue;
             };
-            let from = replica.follow_from();
+            let from = replica.end_for_comparison();
             let log = from.map(|from| LogEnd {
                 start_offset: from.log_start_offset,
                 last_epoch: from.last_epoch,

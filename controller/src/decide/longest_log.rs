@@ -113,7 +113,9 @@ pub(super) fn elect(image: &MetadataImage, limits: &Limits, reports: &[LogEnds])
             return Err(ElectLeaderError::NotNeeded);
         }
         let ends = running_ends(image, p, &report.replicas);
-        let next = longest(p, rules, &ends).ok_or(ElectLeaderError::NobodyThere)?;
+        let topics = &image.topics;
+        let earlier = topics.last_unsafe_election(report.topic_id, report.partition);
+        let next = longest(p, rules, &ends, earlier).ok_or(ElectLeaderError::NobodyThere)?;
         if waits(image, p, rules, report) {
             return Err(ElectLeaderError::NobodyThere);
         }
@@ -149,7 +151,10 @@ pub(super) fn elect_unclean(
             let elr = Vec::new();
             Some(LeaderAndIsr { isr, elr, leader })
         };
-        let next = longest(p, rules, &running_ends(image, p, reports)).or_else(unreported);
+        let (topic_id, index) = partitions[at];
+        let earlier = image.topics.last_unsafe_election(topic_id, index);
+        let ends = running_ends(image, p, reports);
+        let next = longest(p, rules, &ends, earlier).or_else(unreported);
         let next = next.ok_or(ElectLeaderError::NobodyThere)?;
         let election = unsafe_election(image, p, reports, true);
         elections.extend(election.map(|one| (partitions[at], one)));
@@ -241,19 +246,30 @@ fn waits(image: &MetadataImage, p: &PartitionImage, rules: ElectionRules, ends: 
     })
 }
 
+/// Elects the log with the highest last epoch and end offset. Offsets alone prove nothing, because
+/// a history that the `earlier` election has discarded may even start after the current one ends.
 fn longest(
     p: &PartitionImage,
     rules: ElectionRules,
     ends: &[(BrokerId, LogEnd)],
+    earlier: Option<UnsafeElection>,
 ) -> Option<LeaderAndIsr> {
-    // A log emptied by retention has no last epoch, but ranks above every log that ends before its
-    // start offset.
-    let start = ends.iter().map(|(_, log)| log.start_offset).max()?;
-    let rank = |log: &LogEnd| (log.end_offset >= start, log.last_epoch, log.end_offset);
-    let best = ends.iter().map(|(_, log)| rank(log)).max()?;
+    let position = |log: &LogEnd| (log.last_epoch, log.end_offset);
+    let (newest_epoch, newest_end) = ends.iter().map(|(_, log)| position(log)).max()?;
+    // An emptied log has no last epoch if a crash has lost it, or if an earlier release reports it.
+    // Such a log is ahead if it starts after the newest log ends. If that log has records from
+    // after an unsafe election, only the ISR and the ELR are known to share its history.
+    let may_diverge = earlier.is_some_and(|election| election.leader_epoch <= newest_epoch);
+    let rank = |id: &BrokerId, log: &LogEnd| {
+        let is_ahead = log.last_epoch == LeaderEpoch::NONE
+            && log.start_offset > newest_end
+            && (!may_diverge || p.isr.contains(id) || p.elr.contains(id));
+        (is_ahead, position(log))
+    };
+    let best = ends.iter().map(|(id, log)| rank(id, log)).max()?;
     let mut equals = ends
         .iter()
-        .filter(|(_, log)| rank(log) == best)
+        .filter(|(id, log)| rank(id, log) == best)
         .map(|(id, _)| *id);
     let leader = equals.next()?;
     Some(LeaderAndIsr {

@@ -101,6 +101,17 @@ impl Partition {
         from.ok().flatten()
     }
 
+    /// Returns the position to report in a log comparison. Unlike in [`Partition::follow_from`], an
+    /// emptied log has the epoch of its last deleted record, which shows the history it belongs to.
+    pub fn end_for_comparison(&self) -> Option<FollowFrom> {
+        let mut from = self.follow_from()?;
+        if from.last_epoch == LeaderEpoch::NONE {
+            let deleted = self.epoch_before(from.offset).ok()?;
+            from.last_epoch = deleted.unwrap_or(LeaderEpoch::NONE);
+        }
+        Some(from)
+    }
+
     /// Returns the last fetched epoch with which a leader can check the start of an empty log: that
     /// of the record before it.
     ///

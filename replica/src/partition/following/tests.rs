@@ -647,6 +647,18 @@ fn an_empty_follower_diverges_only_from_a_leader_with_other_records_below_its_st
 }
 
 #[test]
+fn an_emptied_log_is_compared_by_the_epoch_of_its_last_deleted_record() {
+    let follower = trimmed_follower(3, 4);
+    let end = follower.end_for_comparison().unwrap();
+    assert_eq!((end.last_epoch, end.offset), (LeaderEpoch(3), Offset(4)));
+    follower
+        .truncate_fully_and_start_at(LeaderEpoch(3), Offset(9))
+        .unwrap();
+    let end = follower.end_for_comparison().unwrap();
+    assert_eq!((end.last_epoch, end.offset), (LeaderEpoch::NONE, Offset(9)));
+}
+
+#[test]
 fn a_follower_objects_where_the_logs_diverge_even_below_its_start() {
     let follower = trimmed_follower(1, 3);
     follower.assign(role(2, 1, 4), Instant::now());
