@@ -51,10 +51,10 @@ pub fn take_over(cluster: &mut Cluster, kind: MarkerKind) -> Outcome<(Ownership,
     let mut requested = None;
     loop {
         let state = ownership(cluster, kind)?.unwrap_or_default();
-        if state.role == Role::Writer && state.dispute().is_none() {
+        if state.role == Role::Writer && !state.awaits_take_over() {
             return Ok((state, requested.is_some()));
         }
-        if state.dispute().is_some() && requested != Some(state.disputes) {
+        if state.awaits_take_over() && requested != Some(state.disputes) {
             request(cluster, kind, state.disputes)?;
             requested = Some(state.disputes);
         }

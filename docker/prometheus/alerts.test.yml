@@ -128,6 +128,7 @@ tests:
   - interval: 1m
     input_series:
       - { series: 'ottla_health_problems{problem="store_conflict"}', values: 0x5 1x55 }
+      - { series: 'ottla_health_problems{problem="store_deletions_wait"}', values: 0x5 1x55 }
       - { series: 'ottla_health_problems{problem="store_ignores_conditions"}', values: 0x5 1x55 }
     promql_expr_test:
       - { expr: ALERTS, eval_time: 4m, exp_samples: [] }
@@ -135,4 +136,5 @@ tests:
         eval_time: 55m
         exp_samples:
           - { labels: '{alertname="OttlaStoreDisputed"}', value: 1 }
+          - { labels: '{alertname="OttlaStoreDeletionsWait"}', value: 1 }
           - { labels: '{alertname="OttlaStoreIgnoresConditions"}', value: 1 }

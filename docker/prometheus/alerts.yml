@@ -191,6 +191,13 @@ groups:
         annotations:
           summary: "Another cluster owns the archive or the tables, or writes to them too"
           runbook: "`ottla cluster health` names the store. Stop the cluster that is a copy, and run `ottla backup take-over` on the one that stays."
+      - alert: OttlaStoreDeletionsWait
+        expr: max by (job) (ottla_health_problems{problem="store_deletions_wait"}) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "The cluster has moved, and deletes nothing from its store for four days"
+          runbook: "If it has only moved, run `ottla backup take-over`. If it is a copy of a cluster that will return, stop it."
       - alert: OttlaStoreIgnoresConditions
         expr: max by (job) (ottla_health_problems{problem="store_ignores_conditions"}) > 0
         for: 30m

@@ -207,6 +207,11 @@ kinds! {
         "A clone of this cluster has written to its store, so deletions and tables have stopped"
         "stop the cluster that is the copy, then run `ottla backup take-over` on the one that \
          stays, and never on the copy";
+    STORE_DELETIONS_WAIT "store_deletions_wait" Remark
+        "The cluster has started on other hosts or directories, so for four days it deletes \
+         nothing from its store"
+        "if it has only moved, `ottla backup take-over` ends the wait; if it is a copy of a \
+         cluster that will return, stop it, and never run that command on it";
     STORE_IGNORES_CONDITIONS "store_ignores_conditions" Remark
         "The store does not enforce conditional writes, so a second writer may be noticed late"
         "backups and tiers work, but tables are not safe there; never start a clone of this \

@@ -12,9 +12,10 @@ use bytes::Bytes;
 use ottla_platform::{block_on, elapsed, now};
 
 use crate::backend::{Answer, Backend};
+use crate::owner::{Branch, StandingSource};
 use crate::pending::Pending;
 use crate::session::{Session, cancelled};
-use crate::{Operation, Request, Response, StoreError, StoreResult, Threads};
+use crate::{Operation, Request, Response, StoreError, StoreErrorKind, StoreResult, Threads};
 
 /// A call gets its timeout once more for each such amount that its backend announces.
 const BYTES_PER_TIMEOUT: u32 = 4 << 20;
@@ -32,6 +33,8 @@ pub struct Store {
     backend: Arc<dyn Backend>,
     timeout: Duration,
     session: Arc<Session>,
+    standing: Option<StandingSource>,
+    branch: Option<Branch>,
 }
 
 impl Store {
@@ -41,6 +44,8 @@ impl Store {
             backend,
             timeout,
             session: Arc::new(Session::new("store", Threads::default())),
+            standing: None,
+            branch: None,
         }
     }
 
@@ -61,6 +66,44 @@ impl Store {
             backend: Arc::clone(&self.backend).reusing_memory(),
             ..self.clone()
         }
+    }
+
+    /// Returns a clone that refuses each write and deletion that the standing forbids at that
+    /// moment. A job that began before the cluster noticed a rival thus ends at its next request.
+    #[must_use]
+    pub fn obeying(&self, standing: StandingSource) -> Store {
+        Store {
+            standing: Some(standing),
+            ..self.clone()
+        }
+    }
+
+    /// Returns a clone that, if it obeys a standing, changes nothing once the cluster has left
+    /// `branch`.
+    #[must_use]
+    pub fn in_branch(&self, branch: Branch) -> Store {
+        Store {
+            branch: Some(branch),
+            ..self.clone()
+        }
+    }
+
+    fn refusal(&self, operation: &Operation) -> Option<Answer> {
+        if self.session.is_cancelled() {
+            return Some(cancelled());
+        }
+        let deletes = match operation {
+            Operation::Put(_) | Operation::Create(_) => false,
+            Operation::Delete => true,
+            Operation::Get(_) | Operation::List { .. } | Operation::Prepare => return None,
+        };
+        let standing = self.standing.as_ref()?();
+        let is_own = |branch: Branch| self.branch.is_none_or(|it| it == branch);
+        if standing.branch().is_some_and(is_own) && (!deletes || standing.may_delete()) {
+            return None;
+        }
+        let why = "another cluster owns the store, or may be writing to it";
+        Some(Err(StoreError::new(StoreErrorKind::Unavailable, why)))
     }
 
     /// Returns the URL without its options.
@@ -174,9 +217,9 @@ impl Store {
             Operation::List { .. } => "list",
             Operation::Prepare => "make",
         };
-        let answer = if self.session.is_cancelled() {
+        let answer = if let Some(refusal) = self.refusal(&operation) {
             let answer = Pending::<Answer>::default();
-            answer.completion().complete(cancelled());
+            answer.completion().complete(refusal);
             answer
         } else {
             let pool = self.session.pool_for(&operation);
@@ -246,7 +289,6 @@ impl<T> Future for Call<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::StoreErrorKind;
     use crate::pool::Pool;
 
     const TIMEOUT: Duration = Duration::from_millis(5);

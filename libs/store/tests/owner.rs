@@ -1,6 +1,7 @@
 //! Tests the owner protocol with clusters that are only their metadata.
 
 use std::cell::{Cell, RefCell};
+use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_platform::{elapsed, now, random_bytes, sleep, wall_ms};
@@ -12,6 +13,7 @@ use ottla_store::{MarkerKind, Operation, Request};
 
 const PERIOD: Duration = Duration::from_millis(10);
 const MINUTE_MS: i64 = 60_000;
+const DAY_MS: i64 = 24 * 60 * MINUTE_MS;
 
 #[derive(Clone, Default)]
 struct Cluster {
@@ -83,7 +85,7 @@ impl Broker<'_> {
     #[track_caller]
     fn becomes(&mut self, expected: Standing) {
         let began = now();
-        while self.standing_in(120 * MINUTE_MS) != expected {
+        while self.standing_in(5 * DAY_MS) != expected {
             let is_late = elapsed(began) > Duration::from_secs(30);
             assert!(!is_late, "{:?}", self.cluster.ownership());
             if self.checker.is_due(self.cluster, PERIOD).unwrap() {
@@ -199,7 +201,46 @@ fn only_a_start_of_the_whole_cluster_waits_and_it_waits_long_at_another_place() 
     }
     let mut moved = cluster.start_at(&fake, 1, 7);
     moved.becomes(owns(0, false));
-    assert!(!moved.standing_in(30 * MINUTE_MS).may_delete());
+    assert!(!moved.standing_in(3 * DAY_MS).may_delete());
+}
+
+#[test]
+fn a_take_over_ends_the_wait_after_one_move_and_deposes_the_original() {
+    let (fake, original) = owned();
+    let cluster = original.clone();
+    for (place, asks_early) in [(1, false), (2, true), (3, false)] {
+        let mut moved = cluster.start_at(&fake, 1, place);
+        if !asks_early {
+            moved.becomes(owns(0, false));
+            assert!(moved.check() && !moved.standing_in(DAY_MS).may_delete());
+        }
+        cluster.ask_to_take_over();
+        assert!(moved.check());
+        moved.becomes(owns(0, false));
+        assert!(moved.standing_in(MINUTE_MS).may_delete());
+        assert!(!cluster.ownership().awaits_take_over());
+    }
+    original.start(&fake).becomes(Standing::Stranger);
+}
+
+#[test]
+fn a_store_that_obeys_a_standing_changes_only_what_the_standing_allows() {
+    for (standing, expected) in [
+        (Standing::Unknown, [false, false]),
+        (Standing::Stranger, [false, false]),
+        (owns(2, false), [false, false]),
+        (owns(1, true), [true, false]),
+        (owns(1, false), [true, true]),
+    ] {
+        let plain = Fake::immediate("/vault").store("test");
+        plain.put("old", vec!["1".into()]).unwrap();
+        let store = plain.obeying(Arc::new(move || standing));
+        let store = store.in_branch(Branch(1));
+        let results = [store.put("new", vec!["1".into()]), store.delete("old")];
+        assert_eq!(results.map(|it| it.is_ok()), expected);
+        let has = |path| store.get(path, 1).unwrap().is_some();
+        assert_eq!([has("new"), !has("old")], expected);
+    }
 }
 
 #[test]

@@ -16,6 +16,9 @@ use ottla_store::{MarkerKind, Store};
 use crate::local_broker::LocalBroker;
 
 pub(crate) fn start(store: Store, board: &Board, local: &Arc<LocalBroker>) -> Archiver {
+    let own = Arc::clone(local);
+    let standing = move || crate::standing::standing(&own, MarkerKind::Archive);
+    let store = store.obeying(Arc::new(standing));
     Archiver::start(store, board, BrokerHost(Arc::clone(local)))
 }
 

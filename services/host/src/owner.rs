@@ -18,7 +18,7 @@ use ottla_controller::{Command, CommandReply, MetadataImage, Service};
 use ottla_platform::{block_on, now, random_bytes};
 use ottla_protocol::health;
 use ottla_protocol::owner::{OWNERSHIP, TAKE_OVER};
-use ottla_protocol::types::{BrokerId, Offset};
+use ottla_protocol::types::{BrokerId, Offset, TopicId};
 use ottla_service::{
     Board, Context, CopyKind, Failure, FailureKind, Job, JobHandle, Lane, Next, Reporter,
     pick_owner,
@@ -62,6 +62,7 @@ pub(crate) fn start(
         copy,
         dispute: None,
         remark: None,
+        moved: None,
     };
     Lane::new("owner", 1).start(board.reporter(copy, duty, ""), job)
 }
@@ -143,6 +144,7 @@ struct OwnerJob {
     copy: CopyKind,
     dispute: Option<(Dispute, Reporter)>,
     remark: Option<Reporter>,
+    moved: Option<Reporter>,
 }
 
 /// What a step needs from the broker. A step that waits for the store must not hold the broker.
@@ -199,6 +201,12 @@ impl OwnerJob {
         self.commit_interval.insert(known.unwrap_or_else(find)).1
     }
 
+    /// A deleted topic counts until it is purged.
+    fn has_topic(&self, id: TopicId) -> bool {
+        let broker = self.metadata.local.get();
+        broker.is_some_and(|broker| broker.metadata.image().topics.by_id(id).is_some())
+    }
+
     /// Verifies the location, or prepares it if the cluster has no marker yet.
     fn markers(&self) -> Outcome<Option<Markers>> {
         let store = &self.store;
@@ -212,7 +220,7 @@ impl OwnerJob {
                 Markers::Ours
             }
             (MarkerKind::Archive, None) => match crate::archive::view(&self.metadata.local) {
-                Some(view) => prepare_location(store, &view)?,
+                Some(view) => prepare_location(store, &view, |id| self.has_topic(id))?,
                 None => return Ok(None),
             },
             (MarkerKind::Tables, None) => {
@@ -273,6 +281,11 @@ impl OwnerJob {
         if ignores != self.remark.is_some() {
             let cause = || format!("{url} does not enforce conditional writes");
             self.remark = ignores.then(|| report(health::STORE_IGNORES_CONDITIONS, cause()));
+        }
+        let has_moved = state.moved_until_ms != 0 && state.dispute().is_none();
+        if has_moved != self.moved.is_some() {
+            let cause = || format!("deletions from {url} wait, because the cluster has moved");
+            self.moved = has_moved.then(|| report(health::STORE_DELETIONS_WAIT, cause()));
         }
         if state.dispute() != self.dispute.as_ref().map(|(dispute, _)| *dispute) {
             self.dispute = state.dispute().map(|dispute| {

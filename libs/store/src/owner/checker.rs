@@ -25,8 +25,8 @@ const REACTION: Duration = Duration::from_millis(500);
 /// Deletions wait this many times as long as writes.
 const DELETION_WAITS: u32 = 3;
 /// How long a cluster that has started on other hosts or directories deletes nothing. It may be a
-/// clone of a cluster that is down.
-const MOVED_WAIT: Duration = Duration::from_secs(3_600);
+/// clone of a cluster that is down, which may last for a long weekend.
+const MOVED_WAIT_MS: i64 = 4 * 24 * 3_600_000;
 
 /// The cluster's metadata about one store.
 pub trait Metadata {
@@ -44,7 +44,7 @@ pub enum Markers {
     None,
     /// The store has the marker that the cluster's metadata names.
     Ours,
-    /// The cluster has no marker, and the store has another one.
+    /// The cluster has no marker, and the store has another one, or backups of other topics.
     Foreign,
     /// The store has the id of another cluster.
     OtherId,
@@ -235,12 +235,10 @@ impl Checker {
 
     fn admit(&self, state: &mut Ownership) {
         if !state.admits(self.node_id, self.run) {
-            let has_moved = state.members.values().any(|member| member.has_moved);
-            let wait = match has_moved {
-                true => MOVED_WAIT,
-                false => self.progress.wait * (DELETION_WAITS - 1),
-            };
-            hold_deletions(state, wait);
+            if state.members.values().any(|member| member.has_moved) {
+                state.moved_until_ms = wall_ms().saturating_add(MOVED_WAIT_MS);
+            }
+            hold_deletions(state, self.progress.wait * (DELETION_WAITS - 1));
         }
         for member in state.members.values_mut() {
             member.is_admitted = true;
@@ -267,7 +265,9 @@ impl Checker {
             return true;
         };
         let is_new_branch = branch != state.branch;
-        let has_taken_over = state.dispute().is_some() && of.conflict_ms.is_none();
+        // The take-over of another cluster would have removed the token.
+        let before = state.last.as_ref().filter(|it| it.lineage == of.lineage);
+        let has_taken_over = of.take_overs > before.map_or(0, |it| it.take_overs);
         let is_confirmed = change(metadata, state, |new| {
             new.role = Role::Writer;
             new.branch = branch;
@@ -275,6 +275,10 @@ impl Checker {
             new.intent = None;
             if has_taken_over {
                 hold_deletions(new, self.notice * DELETION_WAITS);
+                new.moved_until_ms = 0;
+                for member in new.members.values_mut() {
+                    member.has_moved = false;
+                }
             }
         });
         if is_confirmed && self.own_token == Some(token) {
@@ -306,6 +310,9 @@ impl Checker {
         });
         let mut new = state.clone();
         new.intent = Some(token);
+        if wall_ms() >= new.moved_until_ms {
+            new.moved_until_ms = 0;
+        }
         if plan.verdict == Verdict::Rival && !plan.takes_over {
             new.role = Role::Claiming;
         }
@@ -450,7 +457,7 @@ impl Plan {
 }
 
 fn takes_over(metadata: &impl Metadata, state: &Ownership) -> bool {
-    state.dispute().is_some() && metadata.take_over_request() == Some(state.disputes)
+    state.awaits_take_over() && metadata.take_over_request() == Some(state.disputes)
 }
 
 fn hold_deletions(state: &mut Ownership, wait: Duration) {
@@ -474,7 +481,9 @@ fn change(
 fn replace(metadata: &impl Metadata, state: &mut Ownership, mut new: Ownership) -> bool {
     new.version += 1;
     let dispute = new.dispute();
-    if dispute.is_some() && dispute != state.dispute() {
+    if dispute.is_some() && dispute != state.dispute()
+        || new.awaits_take_over() && !state.awaits_take_over()
+    {
         new.disputes += 1;
     }
     let is_stored = metadata.swap(&new);

@@ -18,10 +18,14 @@ pub struct Ownership {
     /// The token of a record that may have been written, and is not confirmed. Every attempt uses
     /// it until then, because a request that has failed may still take effect.
     pub intent: Option<u64>,
-    /// How many disputes have begun. A request to take over names one, and is void for later ones.
+    /// How many disputes and moves have begun. A request to take over names one, and is void for
+    /// later ones.
     pub disputes: u32,
     /// Nothing is deleted before this wall clock time.
     pub delete_from_ms: i64,
+    /// If it is not 0, the whole cluster has started at another place, so it may be a clone of one
+    /// that is down. Nothing is deleted before this wall clock time or a take-over.
+    pub moved_until_ms: i64,
     pub ignores_conditional_writes: bool,
     /// The brokers that have the store, by id.
     pub members: BTreeMap<i32, Member>,
@@ -78,16 +82,24 @@ impl Ownership {
         }
     }
 
+    /// Whether a take-over would end a dispute, or the wait after a move.
+    pub fn awaits_take_over(&self) -> bool {
+        self.dispute().is_some()
+            || self.moved_until_ms != 0
+            || self.members.values().any(|member| member.has_moved)
+    }
+
     /// Returns the standing of a broker's process.
     pub fn standing(&self, node_id: i32, run: u64, now_ms: i64) -> Standing {
         match self.role {
             Role::Stranger => Standing::Stranger,
             Role::Writer if self.admits(node_id, run) => {
                 let has_conflict = self.dispute().is_some();
+                let delete_from_ms = self.delete_from_ms.max(self.moved_until_ms);
                 Standing::Owner {
                     branch: self.branch,
                     has_conflict,
-                    may_delete: !has_conflict && now_ms >= self.delete_from_ms,
+                    may_delete: !has_conflict && now_ms >= delete_from_ms,
                 }
             }
             _ => Standing::Unknown,

@@ -2,6 +2,7 @@
 
 use ottla_client::configuration::{self, Resource};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_protocol::types::TopicId;
 use ottla_storage::archive::{RECORDS_FOLDER, TIER_FOLDER};
 use ottla_store::owner::{Branch, Markers};
 use ottla_store::{Marker, Store};
@@ -76,6 +77,7 @@ impl ArchiveLocation {
     /// The owner record in the store does not tell a broker its branch: its own metadata does.
     pub(super) fn on_branch(mut self, branch: Branch) -> ArchiveLocation {
         self.catalog = self.catalog.on_branch(branch);
+        self.catalog.store = self.catalog.store.in_branch(branch);
         self
     }
 
@@ -137,9 +139,14 @@ impl Initializer {
 }
 
 /// Prepares the location for the first owner record of a cluster that has no marker, and returns
-/// whether another cluster has left its marker there.
-pub fn prepare_location(store: &Store, view: &View) -> Outcome<Markers> {
-    match open_or_create(store, view) {
+/// whether another cluster has used it. `ottla backup create` leaves no marker, so a last backup
+/// whose topics are all unknown to this cluster counts as one.
+pub fn prepare_location(
+    store: &Store,
+    view: &View,
+    has_topic: impl Fn(TopicId) -> bool,
+) -> Outcome<Markers> {
+    let catalog = match open_or_create(store, view) {
         Err(error)
             if error.reason == Reason::ForeignArchive && Catalog::open(store.clone()).is_ok() =>
         {
@@ -148,10 +155,14 @@ pub fn prepare_location(store: &Store, view: &View) -> Outcome<Markers> {
         opened => opened?,
     };
     let names = store.list("keeper", None)?;
-    Ok(match names.iter().any(|name| name.starts_with("mark-")) {
-        true => Markers::Foreign,
-        false => Markers::None,
-    })
+    if names.iter().any(|name| name.starts_with("mark-")) {
+        return Ok(Markers::Foreign);
+    }
+    let topics = catalog.last_intact(i64::MAX)?.topics;
+    if topics.is_empty() || topics.iter().any(|topic| has_topic(topic.id)) {
+        return Ok(Markers::None);
+    }
+    Ok(Markers::Foreign)
 }
 
 /// Writes that are under way when a mount is lost may end in the empty directory below it. What
@@ -202,6 +213,35 @@ fn are_leftovers(store: &Store, view: &View, paths: &[String]) -> Outcome<bool> 
 mod tests {
     use super::*;
     use crate::archiver::Placement;
+
+    #[test]
+    fn backups_by_command_are_foreign_to_a_cluster_that_has_none_of_their_topics() {
+        let store = ottla_store::fake::Fake::immediate("/a").store("test");
+        let view = View {
+            cluster_id: "cluster".into(),
+            ..View::default()
+        };
+        let markers = |has_topic: bool| prepare_location(&store, &view, |_| has_topic).unwrap();
+        assert_eq!(markers(false), Markers::None);
+        let topic = crate::format::Topic {
+            name: "t".to_owned(),
+            since_ms: 1000,
+            until_ms: 1000,
+            partitions: vec![Default::default()],
+            ..Default::default()
+        };
+        let manifest = crate::format::Manifest {
+            time_ms: 1000,
+            topics: vec![topic],
+            ..Default::default()
+        };
+        let catalog = Catalog::open(store.clone()).unwrap();
+        catalog.publish(manifest).unwrap();
+        assert_eq!(
+            [true, false].map(markers),
+            [Markers::None, Markers::Foreign]
+        );
+    }
 
     #[test]
     fn a_new_archive_starts_among_the_leftovers_of_its_own_writes_and_nothing_else() {
