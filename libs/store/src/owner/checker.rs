@@ -434,6 +434,7 @@ impl Plan {
                 parent,
                 time_ms,
                 cause,
+                own_until_ms: state.last.as_ref().map_or(0, |last| last.time_ms),
             });
             record.conflict_ms.get_or_insert(time_ms);
         }

@@ -45,6 +45,10 @@ pub struct Claim {
     pub parent: Branch,
     pub time_ms: i64,
     pub cause: Cause,
+    /// The time of the cluster's last record before the claim. In a conflict, the parent's later
+    /// backups may be the rival's.
+    #[serde(default)]
+    pub own_until_ms: i64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -86,16 +86,13 @@ impl Leader<'_> {
         if self.generations()?.contains(&root.generation) {
             return Ok(true);
         }
-        let end = Offset(root.end).min(self.view.marks.log_end_offset);
-        match self.tier.compare_before(self.partition, root, end).await {
-            Ok(Comparison::Same) => Ok(true),
-            // The log has released exactly the records of this index.
-            Ok(Comparison::NotCompared) => {
-                Ok(Leader::is_ahead_of_metadata(&self.view) && end <= self.view.local_start)
-            }
-            Ok(Comparison::Different) | Err(TierError::Damaged(_)) => Ok(false),
-            Err(error) => Err(error),
-        }
+        let end = Offset(root.end);
+        let comparison = match self.tier.compare_before(self.partition, root, end).await {
+            Err(TierError::Damaged(_)) => return Ok(false),
+            compared => compared?,
+        };
+        let released_to = Leader::is_ahead_of_metadata(&self.view).then_some(self.view.local_start);
+        Ok(fits_log(end, comparison, released_to))
     }
 
     async fn adopt_index(&mut self, name: IndexName, root: &Root) -> Result<(), TierError> {
@@ -114,5 +111,33 @@ impl Leader<'_> {
     pub(crate) async fn lacks_root(&self) -> bool {
         let root = self.tier.root(self.of, &self.state).await;
         matches!(root, Err(TierError::Damaged(_)))
+    }
+}
+
+/// Whether an index of another branch fits the log, which was compared at the index's last batch.
+/// An index that ends beyond the log never fits, because its later records may be a clone's.
+fn fits_log(end: Offset, comparison: Comparison, released_to: Option<Offset>) -> bool {
+    match comparison {
+        Comparison::Same => true,
+        // The log has released exactly the records of this index.
+        Comparison::NotCompared => released_to == Some(end),
+        Comparison::Different => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_index_of_another_branch_is_adopted_only_if_its_end_fits_the_log() {
+        let released = Some(Offset(30));
+        assert!(fits_log(Offset(40), Comparison::Same, released));
+        assert!(!fits_log(Offset(40), Comparison::Different, released));
+        assert!(fits_log(Offset(30), Comparison::NotCompared, released));
+        // The log has released all its records, and a clone has written more.
+        assert!(!fits_log(Offset(50), Comparison::NotCompared, released));
+        assert!(!fits_log(Offset(20), Comparison::NotCompared, released));
+        assert!(!fits_log(Offset(30), Comparison::NotCompared, None));
     }
 }

@@ -50,6 +50,7 @@ impl Archive {
             parent: Branch(parent),
             time_ms: 0,
             cause,
+            own_until_ms: 50,
         });
         branch
     }
