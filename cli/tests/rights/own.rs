@@ -110,6 +110,22 @@ fn giving_a_topic_to_a_link_needs_alter_on_the_cluster() {
 }
 
 #[test]
+fn a_take_over_needs_alter_on_the_cluster() {
+    use ottla_protocol::owner::{ARCHIVE, RESOURCE_TYPE, TAKE_OVER};
+    let (server, _) = server("");
+    let take_over = request!(IncrementalAlterConfigsRequest:
+        resources[resource_type = RESOURCE_TYPE, resource_name = text(ARCHIVE),
+            configs[name = text(TAKE_OVER), value = Some(text("1"))]]);
+    let mut reader = server.user("reader");
+    let mut error = || reader.call(1, &take_over).unwrap().responses[0].error_code;
+    server.add_acl("reader", "allow alterconfigs cluster kafka-cluster");
+    assert_eq!(error(), 31);
+    server.add_acl("reader", "allow alter cluster kafka-cluster");
+    // The request is now authorized, and invalid because this cluster has no archive.
+    assert_eq!(error(), 42);
+}
+
+#[test]
 fn advice_names_the_user_and_the_right_that_is_missing() {
     let (server, _) = server("");
     let says = |line: &str, words: &str| {

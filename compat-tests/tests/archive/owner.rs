@@ -1,8 +1,8 @@
 //! Tests that a rebuilt cluster and a clone cannot harm the archive of another cluster.
 
 use super::*;
-use ottla_compat_tests::tier::files;
-use ottla_testkit::wait::eventually;
+use ottla_compat_tests::tier::{files, releases, with_tier};
+use ottla_testkit::wait::{eventually, let_pass};
 
 fn reports(broker: &Broker, id: &str, is_expected: bool) -> Result<()> {
     eventually(|| {
@@ -14,6 +14,20 @@ fn reports(broker: &Broker, id: &str, is_expected: bool) -> Result<()> {
 
 fn take_over(broker: &Broker) -> Result<String> {
     ottla(&format!("backup take-over -b {}", broker.bootstrap()))
+}
+
+fn refuses(broker: &Broker, verb: &str, cause: &str) -> Result<()> {
+    let output = try_ottla(&format!("backup {verb} -b {}", broker.bootstrap()))?;
+    let text = output.all();
+    ensure!(!output.status.success() && text.contains(cause), "{text}");
+    Ok(())
+}
+
+fn copy_disk(from: &Settings, to: &Settings) -> Result<()> {
+    let mut copy = Command::new("cp");
+    copy.arg("-aT").arg(from.data()).arg(to.data());
+    ensure!(run(&mut copy, b"")?.status.success());
+    Ok(())
 }
 
 fn has_backups(branch: &Path) -> Result<()> {
@@ -49,6 +63,7 @@ fn a_rebuilt_cluster_leaves_the_archive_alone_until_it_takes_over() -> Result<()
     let rebuilt = with_a_topic(rebuilt)?;
     reports(&rebuilt, "store_not_owned", true)?;
     reports(&rebuilt, "copies_unchecked", false)?;
+    refuses(&rebuilt, "repair", "does not own")?;
     ensure!(stored() == before);
     ensure!(take_over(&rebuilt)?.contains("now owns the archive, and writes branch 1"));
     reports(&rebuilt, "store_not_owned", false)?;
@@ -69,9 +84,7 @@ fn a_clone_and_its_original_both_back_up_until_one_takes_over() -> Result<()> {
     let production = with_a_topic(settings(folder.path(), "production")?)?;
     has_backups(&vault)?;
     let (production, staging) = (production.stop()?, settings(folder.path(), "staging")?);
-    let mut copy = Command::new("cp");
-    copy.arg("-a").arg(production.data()).arg(staging.data());
-    ensure!(run(&mut copy, b"")?.status.success());
+    copy_disk(&production, &staging)?;
     let (production, staging) = (Broker::start(production)?, Broker::start(staging)?);
     for (broker, branch) in [(&production, "branches/1"), (&staging, "branches/2")] {
         reports(broker, "store_conflict", true)?;
@@ -79,5 +92,39 @@ fn a_clone_and_its_original_both_back_up_until_one_takes_over() -> Result<()> {
     }
     ensure!(take_over(&production)?.contains("now owns the archive"));
     reports(&production, "store_conflict", false)?;
-    reports(&staging, "store_not_owned", true)
+    reports(&staging, "store_not_owned", true)?;
+    refuses(&staging, "create", "another cluster has taken")
+}
+
+#[test]
+fn a_cluster_that_has_moved_deletes_no_tiered_object_until_it_takes_over() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let vault = folder.path().join("vault");
+    let tiering = |name| -> Result<Settings> {
+        let settings = with_tier(settings(folder.path(), name)?, vault.display());
+        Ok(settings.with("ottla.archive.topics.exclude", ".*"))
+    };
+    let original = with_a_topic(tiering("original")?)?;
+    let tiered = [
+        ("remote.storage.enable", "true"),
+        ("local.retention.ms", "1"),
+        ("file.delete.delay.ms", "0"),
+    ];
+    client::alter_topic(original.bootstrap(), "t", &tiered)?;
+    releases(original.settings(), "t-0", 2)?;
+    let (original, moved) = (original.stop()?, tiering("moved")?);
+    copy_disk(&original, &moved)?;
+    let objects = files(&vault, "records");
+    let remaining = || objects.iter().filter(|path| path.exists()).count();
+
+    let moved = Broker::start(moved)?;
+    reports(&moved, "store_deletions_wait", true)?;
+    let b = moved.bootstrap();
+    ottla(&format!("topic trim t --before end --yes -b {b}"))?;
+    // After a plain restart, the objects would be gone by then.
+    let_pass(Duration::from_secs(7));
+    ensure!(!objects.is_empty() && remaining() == objects.len());
+    ensure!(take_over(&moved)?.contains("now owns the archive, and writes branch 0"));
+    until_true("the objects are deleted", || Ok(remaining() == 0))?;
+    reports(&moved, "store_deletions_wait", false)
 }

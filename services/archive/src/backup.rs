@@ -129,6 +129,7 @@ pub fn create(
     watcher: &mut dyn FnMut(&Progress) -> bool,
 ) -> Outcome<Created> {
     catalog.check_no_conflict()?;
+    catalog.check_not_deposed(cluster)?;
     let mut copier = Copier::new(catalog.clone(), rate_bytes_per_s);
     let mut created = Created::default();
     let mut checks_all = false;

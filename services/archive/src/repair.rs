@@ -14,9 +14,11 @@ use std::ops::Range;
 use ottla_client::cluster::offsets::At;
 use ottla_client::cluster::{Cluster, name_of};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_client::owner::ownership;
 use ottla_protocol::tiering::Repaired;
 use ottla_protocol::types::TopicId;
-use ottla_store::Store;
+use ottla_store::owner::Role;
+use ottla_store::{MarkerKind, Store};
 
 use crate::catalog::{Catalog, Cause, Part};
 use crate::settings::tiered_among;
@@ -120,6 +122,13 @@ pub fn repair(
     watcher: &(dyn Fn(u64, u64) + Sync),
     report: &mut Report,
 ) -> Outcome {
+    if let Some(cluster) = cluster.as_deref_mut()
+        && ownership(cluster, MarkerKind::Archive)?.is_some_and(|it| it.role == Role::Stranger)
+    {
+        let what = "this cluster does not own the archive that its brokers are given";
+        return Err(Error::new(Reason::RepairRefused, ErrorKind::Conflict, what)
+            .hint("repair it through the cluster that owns it, or with --no-cluster"));
+    }
     let mut all = match cluster.as_deref_mut() {
         Some(cluster) => partitions(cluster)?,
         None => Vec::new(),
@@ -129,6 +138,9 @@ pub fn repair(
         let what = format!("two clusters have written to {}", catalog.url());
         return Err(Error::new(Reason::RepairRefused, ErrorKind::Conflict, what)
             .hint("end the conflict first; `ottla cluster health` says how"));
+    }
+    if let Some(cluster) = cluster.as_deref_mut() {
+        catalog.check_not_deposed(cluster)?;
     }
     all.retain(|it| (request.wanted)(&it.at.0));
     let mut tiered = Vec::new();

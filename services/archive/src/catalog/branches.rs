@@ -3,7 +3,10 @@
 
 use std::collections::BTreeSet;
 
+use ottla_client::cluster::Cluster;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_client::owner::ownership;
+use ottla_store::MarkerKind;
 use ottla_store::owner::{Branch, Cause, Claim, Record};
 
 use super::Catalog;
@@ -42,6 +45,26 @@ impl Catalog {
             Error::new(Reason::ArchiveInConflict, ErrorKind::Conflict, what)
                 .why("until a take-over, only their brokers write, and nothing is deleted")
                 .hint("end the conflict first; `ottla cluster health` says how"),
+        )
+    }
+
+    /// Fails if the cluster has lost the archive to a take-over. It may have the owner's topic ids,
+    /// so its records would pass for the owner's.
+    pub(crate) fn check_not_deposed(&self, cluster: &mut Cluster) -> Outcome {
+        let Some(record) = self.owner().filter(|it| it.take_overs > 0) else {
+            return Ok(());
+        };
+        let own = ownership(cluster, MarkerKind::Archive)?.unwrap_or_default();
+        let is_behind =
+            |last: &Record| last.lineage == record.lineage && last.take_overs < record.take_overs;
+        let is_own = record.writers.iter().any(|it| Some(it.1) == own.intent);
+        if is_own || !own.last.as_ref().is_some_and(is_behind) {
+            return Ok(());
+        }
+        let what = format!("another cluster has taken {} over", self.url());
+        Err(
+            Error::new(Reason::ForeignArchive, ErrorKind::Conflict, what)
+                .hint("give this cluster an archive of its own"),
         )
     }
 

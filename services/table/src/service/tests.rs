@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use ottla_service::Condition;
 use ottla_store::Marker;
 use ottla_store::fake::{Fake, Fault};
+use ottla_store::owner::Branch;
 use ottla_testkit::wait;
 
 use super::*;
@@ -49,6 +50,7 @@ fn only_a_committer_has_a_deadline_and_it_counts_from_the_last_change_of_the_top
 struct Hanging {
     connects: Arc<AtomicUsize>,
     polls: Arc<AtomicUsize>,
+    standing: Arc<Mutex<Standing>>,
 }
 
 impl Host for Hanging {
@@ -76,8 +78,8 @@ impl Host for Hanging {
         Some(MARKER.to_owned())
     }
 
-    fn standing(&self) -> ottla_store::owner::Standing {
-        ottla_store::owner::Standing::Unowned
+    fn standing(&self) -> Standing {
+        *self.standing.lock()
     }
 
     fn scratch(&self) -> PathBuf {
@@ -127,6 +129,27 @@ fn a_commit_that_hangs_becomes_overdue_also_while_the_store_hangs() {
         wait_for_poll();
         assert_eq!(overdue(start + HOUR), Some(finding));
     }
+}
+
+#[test]
+fn commits_pause_until_the_cluster_is_the_only_owner_of_the_store() {
+    let owner = |has_conflict| Standing::Owner {
+        branch: Branch::FIRST,
+        has_conflict,
+        may_delete: false,
+    };
+    let (tables, _fake) = marked_tables();
+    let host = Hanging::default();
+    *host.standing.lock() = Standing::Unknown;
+    let _service = Service::start(&tables, None, host.clone(), &Board::default());
+    for standing in [Standing::Unknown, Standing::Stranger, owner(true)] {
+        *host.standing.lock() = standing;
+        let polls = host.polls.load(Ordering::SeqCst);
+        wait::until(|| host.polls.load(Ordering::SeqCst) >= polls + 4);
+        assert_eq!(host.connects.load(Ordering::SeqCst), 0, "{standing:?}");
+    }
+    *host.standing.lock() = owner(false);
+    wait::until(|| host.connects.load(Ordering::SeqCst) == 1);
 }
 
 #[test]
