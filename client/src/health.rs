@@ -22,8 +22,9 @@ use crate::retry::Backoff;
 use partitions::{Partition, names};
 use survey::Survey;
 
-/// How long a command waits for a broker that has just started to check its copies.
-const FIRST_CHECK_WAIT: Duration = Duration::from_secs(10);
+/// How long a command waits for a broker that has just started to check its copies. After a start
+/// of the whole cluster, the broker first waits for up to 21 seconds for a rival.
+const FIRST_CHECK_WAIT: Duration = Duration::from_secs(30);
 /// A broker with one of these problems may have stale metadata.
 const STALE: [Kind; 3] = [
     health::NO_CONTROLLER,

@@ -177,7 +177,12 @@ impl OwnerJob {
                 (Service::Archive, &config.archive.id, period)
             }
             MarkerKind::Tables => {
-                let period = TABLES_PERIOD_MAX.min(self.commit_interval(&broker, &image)? / 10);
+                let period = match self.commit_interval(&broker, &image) {
+                    Some(interval) => TABLES_PERIOD_MAX.min(interval / 10),
+                    // A take-over must also work when the last table is gone.
+                    None if self.metadata.ownership().awaits_take_over() => TABLES_PERIOD_MAX,
+                    None => return None,
+                };
                 (Service::Tables, &config.table.id, period)
             }
         };
