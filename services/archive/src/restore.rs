@@ -90,6 +90,7 @@ pub fn prepare(
         let mut lost = LostTiers::find(catalog, cluster, &choice)?;
         let mut source = tiers.read(&catalog.above(lost.floors()), choice, request)?;
         lost.join(catalog, &mut source, request.parallel)?;
+        lost.add_unarchived(catalog, &mut source)?;
         let mut plan = Plan::new(source, &target, request, now_ms);
         for topic in plan.topics.iter_mut().filter(|it| is_tiered(&it.configs)) {
             let (attached, note) = lost.take(&topic.source).unzip();

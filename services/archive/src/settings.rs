@@ -36,6 +36,9 @@ pub struct Settings {
     /// The tiered topics that the backup excludes. A restore reads them from their tiers.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub tiers: BTreeMap<String, TopicSettings>,
+    /// The names of all topics that a backup of the whole cluster excludes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub excluded: Vec<String>,
     /// Whether the cluster-wide settings were requested.
     pub is_whole: bool,
     /// The dynamic configuration that applies to all brokers.
@@ -135,8 +138,9 @@ impl Settings {
         Ok(settings)
     }
 
-    /// Reads the settings of the tiered ones among the topics that the backup excludes.
+    /// Notes the topics that the backup excludes, and reads the settings of the tiered ones.
     pub(crate) fn read_tiers(&mut self, cluster: &mut Cluster, excluded: &[String]) -> Outcome {
+        self.excluded = excluded.to_vec();
         let tiered = tiered_among(cluster, excluded);
         if !tiered.is_empty() {
             let mut read = Settings::default();

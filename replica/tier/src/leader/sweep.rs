@@ -91,7 +91,8 @@ impl Leader<'_> {
         if last.is_none() {
             garbage.extend(self.spare_index_objects(&root).await?);
         }
-        if !garbage.is_empty() {
+        // A restore that has attached a lost tier still reads its index and its last objects.
+        if !garbage.is_empty() && !self.view.config.is_being_restored {
             let index = TierIndex {
                 version: self.state.index.version + 1,
                 ..self.state.index.clone()

@@ -28,7 +28,11 @@ impl Restored {
     fn is_in(&self, later: &Manifest) -> bool {
         let topics = later.topics.iter();
         let topics = topics.filter(|topic| topic.until_ms > self.finished_ms);
-        let saved = BTreeSet::from_iter(topics.map(|topic| topic.id));
+        let mut saved = BTreeSet::from_iter(topics.map(|topic| topic.id));
+        // A tier without backups is restored from the branch that has continued it.
+        if later.time_ms > self.finished_ms {
+            saved.extend(later.settings.tiers.values().map(|it| TopicId(it.id)));
+        }
         let is_gone = |id: &TopicId| later.existing.as_ref().is_some_and(|all| !all.contains(id));
         let is_settled =
             |id: &TopicId| saved.contains(id) || later.excluded.contains(id) || is_gone(id);

@@ -74,7 +74,7 @@ impl Attached {
 pub(super) struct LostTiers {
     /// The branch in which the target cluster writes.
     branch: Branch,
-    /// Each topic as the backup that covers the restore time has it.
+    /// Each topic as the backup that covers the restore time has it, if there is one.
     topics: BTreeMap<TopicId, (Topic, Vec<Prefix>)>,
 }
 
@@ -170,6 +170,41 @@ impl LostTiers {
                 source.notes.extend(prefix.remark.iter().map(note));
                 prefixes.push(prefix);
             }
+        }
+        Ok(())
+    }
+
+    /// Adds the tiers without backups. An attached topic deletes the objects that it does not
+    /// list, so a tier is copied if it has the only copy of records that are not restored.
+    pub(super) fn add_unarchived(&mut self, catalog: &Catalog, source: &mut Source) -> Outcome {
+        for topic in &source.topics {
+            let (id, name) = (topic.id, &topic.name);
+            if self.topics.contains_key(&id) || !is_tiered(&topic.settings.configs) {
+                continue;
+            }
+            let Some(indexes) = source.indexes.get(&id) else {
+                source.notes.push(format!(
+                    "\"{name}\" is copied: it has no backups, and its tier has later records or \
+                     no index"
+                ));
+                continue;
+            };
+            let prefixes = on_threads(
+                &Vec::from_iter((0..).zip(indexes)),
+                AT_ONCE,
+                || Ok(()),
+                |(), &(partition, index)| {
+                    lost_tier::unarchived_prefix(catalog, (id, partition), index)
+                },
+            )?;
+            for (partition, prefix) in prefixes.iter().enumerate() {
+                let note = |why: &String| format!("\"{name}\" partition {partition} {why}");
+                source.notes.extend(prefix.remark.iter().map(note));
+            }
+            source.notes.push(format!(
+                "\"{name}\" gets the only copy of its records, and deleting it deletes them"
+            ));
+            self.topics.insert(id, (Topic::default(), prefixes));
         }
         Ok(())
     }

@@ -116,11 +116,15 @@ impl Plan {
             Some(its) if its.topic_id == mark.topic_id => {
                 let with = if its.all_records { "with" } else { "without" };
                 let time = time_text(its.time_ms);
+                let resume = format!("resume it with --at {time} and {with} --all-records");
+                // An attached topic has the archived id, and may have the only copy of its records.
+                let hint = match target.topic_ids.contains(&mark.topic_id) {
+                    true => format!("{resume}, and with --attach"),
+                    false => format!("{resume}, or delete the topic"),
+                };
                 exists
                     .why("another restore of this topic has not finished")
-                    .hint(format!(
-                        "resume it with --at {time} and {with} --all-records, or delete the topic"
-                    ))
+                    .hint(hint)
             }
             _ => {
                 exists.hint("restore under another name with --suffix or --rename, or --exclude it")

@@ -21,7 +21,7 @@ use crate::catalog::{Catalog, Cause, Object, Part};
 use crate::format::{Manifest, Topic, batches, left_out};
 use crate::parallel::{SMALL_READS, on_threads};
 use crate::settings::{Configs, Groups, Settings, TopicSettings};
-pub(super) use unarchived::Tiers;
+pub(super) use unarchived::{Index, Tiers};
 
 /// How many backups are searched, in each direction, for one that has the settings.
 const BACKUPS_MAX: usize = 200;
@@ -32,6 +32,8 @@ const AHEAD_BYTES: u64 = 16 << 20;
 pub struct Source {
     pub time_ms: i64,
     pub topics: Vec<SourceTopic>,
+    /// The tiers without backups that are restored in full, with the index of each partition.
+    pub indexes: BTreeMap<TopicId, Vec<Index>>,
     pub groups: Groups,
     pub share_groups: Groups,
     pub group_configs: BTreeMap<String, Configs>,

@@ -51,6 +51,7 @@ impl fmt::Display for Mark {
 pub struct Target {
     pub brokers: i16,
     pub topics: BTreeSet<String>,
+    pub topic_ids: BTreeSet<TopicId>,
     pub marks: BTreeMap<String, Mark>,
     /// The topics of an interrupted restore that already have all their records and group offsets.
     pub filled: BTreeSet<String>,
@@ -83,6 +84,11 @@ impl Target {
         let mut target = Target {
             brokers: metadata.brokers.len() as i16,
             topics: names.into_iter().collect(),
+            topic_ids: metadata
+                .topics
+                .iter()
+                .map(|it| TopicId(it.topic_id))
+                .collect(),
             marks: mirrors
                 .filter_map(|(name, of)| Some((name, Mark::parse(&of)?)))
                 .collect(),

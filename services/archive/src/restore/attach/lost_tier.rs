@@ -17,6 +17,7 @@ use super::{AT_ONCE, PartitionId, Prefix, object_of};
 use crate::catalog::{Catalog, Part, arrange, folder, unless_damaged};
 use crate::format::{Kind, Name, Topic, batches};
 use crate::parallel::on_threads;
+use crate::restore::source::Index;
 
 const ROOTS_TRIED_MAX: usize = 8;
 /// The names of one request, and the entries that it should cover in spite of other objects.
@@ -31,9 +32,7 @@ pub(super) fn prefix(
 ) -> Outcome<Prefix> {
     let of = (topic.id, partition);
     let marks = topic.offsets(partition);
-    let texts = catalog.store.list(&index_folder(of), None)?;
-    let mut names = Vec::from_iter(texts.iter().filter_map(|text| IndexName::parse(text)));
-    names.sort_by_key(|name| Reverse(name.version));
+    let names = index_names(catalog, of)?;
     let mut prefix = Prefix {
         last_version: names.first().map_or(0, |name| name.version),
         ..Prefix::default()
@@ -54,12 +53,7 @@ pub(super) fn prefix(
             continue;
         };
         entries.truncate(entries.iter().rposition(is_earlier).map_or(0, |at| at + 1));
-        let count = sound_count(catalog, of, &entries)?;
-        let remark = entries.get(count).map(|entry| {
-            let from = entry.from;
-            format!("is copied from offset {from} on: an object of its tier is missing there")
-        });
-        entries.truncate(count);
+        let remark = keep_sound(catalog, of, &mut entries)?;
         let Some(last) = entries.last() else {
             prefix.remark = prefix.remark.or(remark);
             continue;
@@ -77,12 +71,56 @@ pub(super) fn prefix(
     Ok(prefix)
 }
 
-/// Returns a root and its entries that have not expired, or `None` if the index is damaged.
-fn read_index(
+/// Returns the prefix of a tier without backups. It ends before the transactions that are open at
+/// the tier's end, which the restore aborts.
+pub(super) fn unarchived_prefix(
     catalog: &Catalog,
     of: PartitionId,
-    name: &IndexName,
-) -> Outcome<Option<(Root, Vec<Entry>)>> {
+    (root, entries): &Index,
+) -> Outcome<Prefix> {
+    let aborted = entries.last().into_iter().flat_map(|entry| &entry.aborted);
+    let unmarked = aborted.filter(|it| it.2 >= root.end).map(|it| it.1);
+    let open = root.open.values().map(|it| it.first_offset);
+    let end = open.chain(unmarked).fold(root.end, i64::min);
+    let mut entries = entries.clone();
+    entries.retain(|entry| root.start < entry.end() && entry.end() <= end);
+    if entries.first().is_some_and(|first| first.from > root.start) {
+        entries.clear();
+    }
+    let remark = keep_sound(catalog, of, &mut entries)?;
+    Ok(Prefix {
+        last_version: index_names(catalog, of)?.first().map_or(0, |it| it.version),
+        entries,
+        epochs: root.epoch_history(),
+        remark,
+    })
+}
+
+/// Returns the names of a partition's roots and pages, newest first.
+fn index_names(catalog: &Catalog, of: PartitionId) -> Outcome<Vec<IndexName>> {
+    let texts = catalog.store.list(&index_folder(of), None)?;
+    let mut names = Vec::from_iter(texts.iter().filter_map(|text| IndexName::parse(text)));
+    names.sort_by_key(|name| Reverse(name.version));
+    Ok(names)
+}
+
+/// Removes the entries from the first flaw on, and returns a remark if there is one.
+fn keep_sound(
+    catalog: &Catalog,
+    of: PartitionId,
+    entries: &mut Vec<Entry>,
+) -> Outcome<Option<String>> {
+    let count = sound_count(catalog, of, entries)?;
+    let remark = entries.get(count).map(|entry| {
+        let from = entry.from;
+        format!("is copied from offset {from} on: an object of its tier is missing there")
+    });
+    entries.truncate(count);
+    Ok(remark)
+}
+
+/// Returns a root and its entries that have not expired, or `None` if the index is damaged.
+fn read_index(catalog: &Catalog, of: PartitionId, name: &IndexName) -> Outcome<Option<Index>> {
     let Some(mut root) = read(catalog, of, name, Root::decode)? else {
         return Ok(None);
     };

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_client::error::{Error, Outcome, Reason};
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_protocol::types::TopicId;
 use ottla_storage::archive::index::{Entry, Page, Root};
 use ottla_storage::archive::{IndexName, RECORDS_FOLDER, TIER_FOLDER, index_folder};
@@ -16,7 +16,7 @@ use crate::catalog::{Catalog, Cause, Hole, Object, Part, arrange, unless_damaged
 use crate::format::{Manifest, Topic};
 use crate::parallel::in_parallel;
 use crate::restore::RestoreRequest;
-use crate::restore::choice::Choice;
+use crate::restore::choice::{Choice, is_wanted};
 use crate::settings::TopicSettings;
 
 /// The replication factor of a topic whose settings are not known.
@@ -24,11 +24,16 @@ const REPLICAS: i16 = 3;
 /// The most partitions of such a topic. A folder with a higher number is not one of its own.
 const PARTITIONS_MAX: i32 = 100_000;
 
+/// The root of a tier's index, and all its entries.
+pub(in crate::restore) type Index = (Root, Vec<Entry>);
+
 /// The tiers in an archive whose topics get no backups.
 pub(in crate::restore) struct Tiers {
     /// The name of each topic, and its settings if a backup has them.
     topics: BTreeMap<TopicId, (String, Option<TopicSettings>)>,
     backed_up: BTreeSet<TopicId>,
+    /// The names of all excluded topics, also of those without a tier.
+    excluded: Vec<String>,
     settings_ms: i64,
     /// The time of the newest backup, if there is one.
     newest_ms: Option<i64>,
@@ -85,6 +90,7 @@ impl Tiers {
         let tiers = Tiers {
             topics,
             backed_up,
+            excluded: whole.settings.excluded,
             settings_ms: whole.time_ms,
             newest_ms,
         };
@@ -98,6 +104,10 @@ impl Tiers {
         mut choice: Choice,
         request: &RestoreRequest,
     ) -> Outcome<Source> {
+        let known = choice.topics.iter().chain(&choice.ended);
+        let known = BTreeSet::from_iter(known.map(|topic| &topic.name));
+        let is_absent = |name: &&String| is_wanted(name, request) && !known.contains(name);
+        let absent = Vec::from_iter(self.excluded.iter().filter(is_absent));
         let is_tier = |topic: &mut Topic| self.topics.contains_key(&topic.id);
         let mut chosen = Vec::from_iter(choice.ended.extract_if(.., is_tier));
         let lacks_backups = |topic: &mut Topic| !self.backed_up.contains(&topic.id);
@@ -110,10 +120,27 @@ impl Tiers {
                 ..Source::default()
             },
         };
+        for name in absent {
+            let what = format!("\"{name}\" is not in the archive: the backups exclude it");
+            if request.topics.is_empty() {
+                source.notes.push(what);
+            } else {
+                let error = Error::new(Reason::NoBackupAtTime, ErrorKind::NotFound, what);
+                let hint = "skip that topic with --exclude to restore the rest";
+                source.obstacles.push(error.hint(hint));
+            }
+        }
         // The newest backup does not limit a tier, whose later records have no other copy.
         let cut_ms = Some(time_ms).filter(|ms| Some(*ms) != self.newest_ms);
         for topic in chosen {
-            self.add(catalog, topic, cut_ms, &mut source)?;
+            let name = topic.name.clone();
+            match self.add(catalog, topic, cut_ms, &mut source) {
+                Err(error) if error.reason == Reason::AmbiguousBranch => {
+                    let what = format!("\"{name}\" cannot be restored from this branch");
+                    source.obstacles.push(Error { what, ..error });
+                }
+                other => other?,
+            }
         }
         Ok(source)
     }
@@ -137,13 +164,18 @@ impl Tiers {
         let read = in_parallel(&partitions, |it| read_log(catalog, (id, *it), cut_ms))?;
         let mut logs = Vec::new();
         let mut flaws = Vec::new();
-        for (partition, log) in (0..).zip(read) {
+        let mut indexes = Vec::new();
+        for (partition, (log, index)) in (0..).zip(read) {
+            indexes.extend(index);
             for part in &log.parts {
                 if let Part::Hole(hole) = part {
                     flaws.push((partition, hole.to_string()));
                 }
             }
             logs.push(log);
+        }
+        if indexes.len() == logs.len() {
+            source.indexes.insert(id, indexes);
         }
         source.notes.push(format!(
             "\"{name}\" has no backup of that time, and is restored from its tier: without the \
@@ -201,15 +233,25 @@ fn partition_count(catalog: &Catalog, top: &str, id: TopicId) -> Outcome<i32> {
     Ok(last.map_or(0, |last| last + 1))
 }
 
-fn read_log(catalog: &Catalog, of: (TopicId, i32), cut_ms: Option<i64>) -> Outcome<Log> {
+/// Also returns the index if the log has all that the tier has.
+fn read_log(
+    catalog: &Catalog,
+    of: (TopicId, i32),
+    cut_ms: Option<i64>,
+) -> Outcome<(Log, Option<Index>)> {
     let mut branches = BTreeSet::from([catalog.branch()]);
     branches.extend(catalog.ancestry().iter().map(|claim| claim.parent));
-    let mut log = match newest_index(catalog, of, &branches)? {
-        Some((root, entries)) => of_index(of, &root, &entries),
+    let mut index = newest_index(catalog, of, &branches)?;
+    let mut log = match &index {
+        Some((root, entries)) => of_index(of, root, entries),
         None => of_objects(catalog, of, &branches)?,
     };
+    if log.offsets.is_empty() {
+        index.get_or_insert_default();
+    }
     if let Some(time_ms) = cut_ms {
         let end = end_at(catalog, &log, time_ms)?;
+        index = index.filter(|_| end == log.offsets.end);
         log.offsets.end = end;
         log.parts.retain(|part| part.offsets().start < end);
         if let Some(Part::Object(Object { offsets, .. }) | Part::Hole(Hole { offsets, .. })) =
@@ -219,18 +261,20 @@ fn read_log(catalog: &Catalog, of: (TopicId, i32), cut_ms: Option<i64>) -> Outco
         }
     }
     log.timestamp_ms = log.first_timestamp_ms(catalog)?;
-    Ok(log)
+    Ok((log, index))
 }
 
 /// Returns the newest index that one of the branches has written, unless a part of it is lost.
+/// Fails if only other branches have one, because they delete the objects that they do not need.
 fn newest_index(
     catalog: &Catalog,
     of: (TopicId, i32),
     branches: &BTreeSet<Branch>,
-) -> Outcome<Option<(Root, Vec<Entry>)>> {
+) -> Outcome<Option<Index>> {
     let folder = index_folder(of);
     let texts = catalog.store.list(&folder, None)?;
     let names = texts.iter().rev().filter_map(|it| IndexName::parse(it));
+    let mut other = None;
     for name in names.filter(|name| name.is_root) {
         let root = catalog.decoded(&format!("{folder}/{name}"), name.size_bytes, |bytes| {
             Root::decode(&name, bytes).map_err(String::from)
@@ -238,23 +282,38 @@ fn newest_index(
         let Some(root) = unless_damaged(root)?.flatten() else {
             return Ok(None);
         };
-        if !branches.contains(&Branch::of_generation(root.generation)) {
+        let branch = Branch::of_generation(root.generation);
+        if !branches.contains(&branch) {
+            other = other.or(Some(branch.0));
             continue;
         }
-        let mut entries = Vec::new();
-        for name in root.pages.iter().map(|page| page.name) {
+        let pages = in_parallel(&root.pages, |page| {
+            let name = page.name;
             let page = catalog.decoded(&format!("{folder}/{name}"), name.size_bytes, |bytes| {
                 Page::decode(&name, bytes).map_err(String::from)
             });
-            let Some(page) = unless_damaged(page)?.flatten() else {
-                return Ok(None);
-            };
-            entries.extend(page.entries);
-        }
+            Ok(unless_damaged(page)?.flatten())
+        })?;
+        let Some(pages) = pages.into_iter().collect::<Option<Vec<Page>>>() else {
+            return Ok(None);
+        };
+        let mut entries = Vec::from_iter(pages.into_iter().flat_map(|page| page.entries));
         entries.extend_from_slice(&root.recent);
         return Ok(Some((root, entries)));
     }
-    Ok(None)
+    let Some(number) = other else {
+        return Ok(None);
+    };
+    let what = "a tier belongs to another branch";
+    Err(
+        Error::new(Reason::AmbiguousBranch, ErrorKind::Conflict, what)
+            .why(format!(
+                "it has no backups, and branch {number} has continued its tier"
+            ))
+            .hint(format!(
+                "--exclude it, and restore it separately with --branch {number}"
+            )),
+    )
 }
 
 fn of_index(of: (TopicId, i32), root: &Root, entries: &[Entry]) -> Log {
