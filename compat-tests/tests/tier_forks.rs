@@ -79,7 +79,12 @@ fn both_sides_of_a_conflict_keep_their_records_and_a_restore_asks_which_is_meant
     }
     restored.sort();
     ensure!(restored == expected, "{restored:?}");
-    ottla_ok(address, "backup verify").map(drop)
+    let state = format!("state window t --archive {}", archive.path().display());
+    let asked = ottla(address, &state)?.all();
+    ensure!(asked.contains("E2204"), "{asked}");
+    ottla_ok(address, "backup verify")?;
+    ottla_ok(address, "backup take-over")?;
+    ottla_ok(address, "backup create").map(drop)
 }
 
 #[test]

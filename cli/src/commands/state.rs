@@ -99,6 +99,9 @@ struct ArchiveArgs {
     /// An option of the archive's bucket, as for `ottla backup`
     #[arg(long, value_name = "NAME=VALUE", requires = "archive")]
     archive_option: Vec<String>,
+    /// Read this branch of the archive, as `ottla backup list` shows it [default: the owner's]
+    #[arg(long, value_name = "N", requires = "archive")]
+    branch: Option<u16>,
     /// If the exact state is too old to be rebuilt, use the part of it that is still in the log.
     /// With --fold, fold the remaining records of a topic that has lost some
     #[arg(long)]

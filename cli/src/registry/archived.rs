@@ -40,7 +40,7 @@ impl Schemas {
                 return ArchivedSchemas::read(archive).map(Schemas::Archived);
             }
             let cluster_id = client.connect()?.metadata(Some(&[]), false)?.cluster_id;
-            if cluster_id.as_deref() == Some(archive.cluster_id()) {
+            if archive.is_of_cluster(cluster_id.as_deref()) {
                 return Ok(Schemas::Registry);
             }
             let what =

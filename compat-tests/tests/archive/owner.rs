@@ -64,6 +64,7 @@ fn a_rebuilt_cluster_leaves_the_archive_alone_until_it_takes_over() -> Result<()
     reports(&rebuilt, "store_not_owned", true)?;
     reports(&rebuilt, "copies_unchecked", false)?;
     refuses(&rebuilt, "repair", "does not own")?;
+    refuses(&rebuilt, "create", "does not own")?;
     ensure!(stored() == before);
     ensure!(take_over(&rebuilt)?.contains("now owns the archive, and writes branch 1"));
     reports(&rebuilt, "store_not_owned", false)?;

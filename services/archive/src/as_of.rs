@@ -162,8 +162,8 @@ impl Archived {
         })
     }
 
-    pub fn cluster_id(&self) -> &str {
-        self.cache.catalog.cluster_id()
+    pub fn is_of_cluster(&self, cluster_id: Option<&str>) -> bool {
+        self.cache.catalog.is_of_cluster(cluster_id)
     }
 
     pub fn brokers(&self) -> ArchiveReader<'_> {

@@ -24,6 +24,7 @@ mod losses;
 mod partition_copier;
 mod plan;
 mod undecided;
+mod writer;
 
 pub use copier::Copier;
 pub use goal::Goal;
@@ -128,8 +129,7 @@ pub fn create(
     rate_bytes_per_s: Option<u64>,
     watcher: &mut dyn FnMut(&Progress) -> bool,
 ) -> Outcome<Created> {
-    catalog.check_no_conflict()?;
-    catalog.check_not_deposed(cluster)?;
+    writer::check(cluster, catalog)?;
     let mut copier = Copier::new(catalog.clone(), rate_bytes_per_s);
     let mut created = Created::default();
     let mut checks_all = false;
@@ -196,6 +196,7 @@ pub fn create(
             break;
         }
     }
+    writer::check_again(cluster, catalog)?;
     publish(catalog, created)
 }
 

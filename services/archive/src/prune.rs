@@ -10,6 +10,7 @@
 mod bases;
 mod branches;
 mod in_use;
+mod lost_tiers;
 mod purged;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +30,8 @@ use in_use::InUse;
 const BACKUPS_MAX: usize = 200;
 /// The number of deletions after which a prune looks again for a tier that is new.
 const DELETIONS_PER_CHECK: usize = 100;
+/// The value of [`Pruned::before_ms`] in a branch that has been removed.
+const REMOVED_MS: i64 = i64::MAX;
 
 #[derive(Debug, Default)]
 pub struct Report {
@@ -101,6 +104,10 @@ pub fn prune(catalog: &Catalog, from_ms: i64, dry_run: bool) -> Outcome<Report> 
     };
     branches::prune_replaced(catalog, from_ms, dry_run, &mut report)?;
     Ok(report)
+}
+
+fn is_removed(catalog: &Catalog) -> Outcome<bool> {
+    Ok(catalog.pruned()?.before_ms == REMOVED_MS)
 }
 
 /// Returns the last backup of the whole cluster up to `by_ms`.

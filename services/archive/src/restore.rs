@@ -104,7 +104,7 @@ pub fn prepare(
         let source = tiers.read(catalog, choice, request)?;
         Plan::new(source, &target, request, now_ms)
     };
-    if cluster.metadata(Some(&[]), false)?.cluster_id.as_deref() != Some(catalog.cluster_id()) {
+    if !catalog.is_of_cluster(cluster.metadata(Some(&[]), false)?.cluster_id.as_deref()) {
         plan.notes.extend(schemas::warning(catalog, &plan.topics)?);
     }
     tiering::fit(cluster, &mut plan)?;

@@ -72,9 +72,12 @@ impl Copies {
         let store = self.stores.archive.clone();
         let local = Arc::clone(&self.local);
         let standing = Arc::new(move || standing::standing(&local, MarkerKind::Archive));
+        let local = Arc::clone(&self.local);
+        let branch = move || standing::archived_branch(&local);
+        let served = store.map(|store| ServedArchive::new(store, cache_bytes, branch));
         Services {
             schema_registry: None,
-            archive: store.map(|store| Arc::new(ServedArchive::new(store, cache_bytes)) as _),
+            archive: served.map(|served| Arc::new(served) as _),
             tier_store: self.stores.tier(standing),
             links: Some(Arc::clone(&self.links) as _),
         }

@@ -9,7 +9,7 @@ use ottla_controller::MetadataImage;
 use ottla_controller::version::Level;
 use ottla_protocol::owner::OWNERSHIP;
 use ottla_store::MarkerKind;
-use ottla_store::owner::{Ownership, Standing};
+use ottla_store::owner::{Branch, Ownership, Role, Standing};
 
 use crate::local_broker::LocalBroker;
 
@@ -27,6 +27,14 @@ pub(crate) fn standing(local: &LocalBroker, kind: MarkerKind) -> Standing {
         Some(run) => state.standing(broker.node_id.0, *run, broker.clock.wall_ms()),
         None => Standing::Unknown,
     }
+}
+
+/// Returns the branch that has this cluster's backups, also if it may not write there now.
+pub(crate) fn archived_branch(local: &LocalBroker) -> Option<Branch> {
+    let image = local.get()?.metadata.image();
+    let text = stored(&image, MarkerKind::Archive, OWNERSHIP);
+    let state = Ownership::decode(&text.unwrap_or_default());
+    (state.role != Role::Claiming).then_some(state.branch)
 }
 
 pub(crate) fn stored(image: &MetadataImage, kind: MarkerKind, key: &str) -> Option<Arc<str>> {

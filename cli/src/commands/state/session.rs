@@ -46,7 +46,16 @@ impl Session {
     pub(super) fn reading(from: &ArchiveArgs, client: &ClientArgs) -> Outcome<Session> {
         let open = |url| -> Outcome<_> {
             let store = open_store(Some(url), &from.archive_option, client)?;
-            Ok(Archived::open(Catalog::open(store)?)?)
+            let catalog = Catalog::open(store)?;
+            let catalog = match from.branch {
+                Some(number) => catalog.named_branch(number)?,
+                None => catalog.default_branch()?,
+            };
+            if from.branch.is_none() && catalog.owner().is_some_and(|it| !it.claims.is_empty()) {
+                let origin = catalog.origin();
+                notice!("reading this branch, unless --branch names another: {origin}");
+            }
+            Ok(Archived::open(catalog)?)
         };
         let archive = from.archive.as_deref().map(open).transpose()?;
         Ok(Session {
@@ -173,7 +182,7 @@ impl Session {
         Ok(self
             .archive
             .as_ref()
-            .is_some_and(|archive| ours.as_deref() != Some(archive.cluster_id())))
+            .is_some_and(|archive| !archive.is_of_cluster(ours.as_deref())))
     }
 
     pub(super) fn window(&mut self, topic: &str) -> Outcome<Window> {

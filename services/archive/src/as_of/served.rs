@@ -11,6 +11,7 @@ use ottla_state::query::{Answer, PartitionQuery, Query};
 use ottla_state::{At, Refusal, StateError};
 use ottla_state_engine::archive::Archive;
 use ottla_state_engine::partition::Limits;
+use ottla_store::owner::Branch;
 use ottla_store::{Store, Threads};
 use parking_lot::Mutex;
 
@@ -21,27 +22,33 @@ use crate::catalog::Catalog;
 
 pub struct ServedArchive {
     store: Store,
+    /// Returns the branch that has this cluster's backups, if it has one.
+    branch: Box<dyn Fn() -> Option<Branch> + Send + Sync>,
     cache_bytes: usize,
     cache: Mutex<Option<Arc<ObjectCache>>>,
 }
 
 impl ServedArchive {
     /// Does not access the store. That happens on the first query.
-    pub fn new(store: Store, cache_bytes: usize) -> ServedArchive {
+    pub fn new(
+        store: Store,
+        cache_bytes: usize,
+        branch: impl Fn() -> Option<Branch> + Send + Sync + 'static,
+    ) -> ServedArchive {
         ServedArchive {
             store: store.session("state", Threads::default()),
+            branch: Box::new(branch),
             cache_bytes,
             cache: Mutex::default(),
         }
     }
 
-    /// Returns the cache of the owner's branch. During a conflict, that branch may have the
-    /// records of the other cluster, so the archive counts as empty.
+    /// Returns the cache of the cluster's own branch. A branch that two clusters have shared may
+    /// have the records of the other, so it counts as empty.
     fn cache(&self) -> Outcome<Arc<ObjectCache>> {
         let catalog = Catalog::open(self.store.clone())?;
-        if catalog.has_conflict() {
-            return Err(catalog.no_backup());
-        }
+        let own = (self.branch)().filter(|it| catalog.undisputed_until_ms(*it) == i64::MAX);
+        let catalog = catalog.on_branch(own.ok_or_else(|| catalog.no_backup())?);
         let mut cache = self.cache.lock();
         cache.take_if(|it| it.catalog.branch() != catalog.branch());
         let new = || Arc::new(ObjectCache::new(catalog, self.cache_bytes));

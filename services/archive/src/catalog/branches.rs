@@ -160,6 +160,56 @@ impl Catalog {
         }
     }
 
+    /// Returns the time up to which the backups of `branch` are certainly of this branch's line. If
+    /// the line did not pass through the conflict that ended `branch`, it may follow either side.
+    pub(crate) fn undisputed_until_ms(&self, branch: Branch) -> i64 {
+        let is_side = |it: &&Claim| (it.parent, it.cause) == (branch, Cause::Conflict);
+        let own = self.ancestry().iter().find(is_side).copied();
+        let sides = self.claims().iter().filter(is_side);
+        let side = own.or_else(|| sides.copied().min_by_key(|it| it.own_until_ms));
+        side.map_or(i64::MAX, |it| it.own_until_ms)
+    }
+
+    /// Returns whether the cluster that wrote this branch is known to have this id.
+    pub fn is_of_cluster(&self, cluster_id: Option<&str>) -> bool {
+        let origin = |of: &Catalog| {
+            let mut claims = of.ancestry().into_iter();
+            claims.rfind(|it| it.cause == Cause::TakeOver)
+        };
+        match (origin(self), self.owner()) {
+            (Some(claim), Some(record)) => {
+                origin(&self.on_branch(record.owner)) == Some(claim)
+                    && cluster_id == Some(record.cluster_id.as_str())
+            }
+            _ => cluster_id == Some(self.cluster_id()),
+        }
+    }
+
+    /// Returns the branch whose states are read if the user names none: the owner's, or the lost
+    /// cluster's while the new owner has no backup.
+    pub fn default_branch(&self) -> Outcome<Catalog> {
+        if self.claims().is_empty() {
+            return Ok(self.clone());
+        }
+        let all = self.branches_with_backups()?;
+        let had_conflict = self.claims().iter().any(|it| it.cause == Cause::Conflict);
+        let has_backup = all.iter().any(|it| it.branch == self.branch);
+        match all.as_slice() {
+            [] => Ok(self.clone()),
+            _ if has_backup && !self.has_conflict() => Ok(self.clone()),
+            [only] if !had_conflict => Ok(only.clone()),
+            _ => {
+                let what = format!("{} has the backups of several clusters", self.url());
+                let why = Vec::from_iter(all.iter().map(Catalog::origin));
+                Err(
+                    Error::new(Reason::AmbiguousBranch, ErrorKind::Conflict, what)
+                        .why(why.join("\n"))
+                        .hint("choose one with --branch"),
+                )
+            }
+        }
+    }
+
     /// Says how this branch began, and whether it is the owner's.
     pub fn origin(&self) -> String {
         let claim = self.claims().iter().find(|it| it.branch == self.branch);

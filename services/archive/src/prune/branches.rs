@@ -9,13 +9,11 @@ use ottla_protocol::types::TopicId;
 use ottla_storage::archive::{IndexName, RECORDS_FOLDER, checksum, index_folder};
 use ottla_store::owner::Branch;
 
-use super::{Report, shows_gone};
+use super::lost_tiers::LostTiers;
+use super::{REMOVED_MS, Report, is_removed, shows_gone};
 use crate::catalog::{Catalog, Pruned, folder};
 use crate::format::{Manifest, Name};
 use crate::parallel::in_parallel;
-
-/// The value of [`Pruned::before_ms`] in a branch that has been removed.
-const REMOVED_MS: i64 = i64::MAX;
 
 /// Removes the earlier branches that no time from `from_ms` on needs, and finishes earlier
 /// removals, whose objects a tier may have released since.
@@ -30,8 +28,8 @@ pub(super) fn prune_replaced(
         return Ok(());
     }
     for other in catalog.branches()?.iter().filter(|it| !it.has_writer()) {
-        if other.pruned()?.before_ms == REMOVED_MS || is_replaced(other, catalog, from_ms)? {
-            remove(other, dry_run, report)?;
+        if is_removed(other)? || is_replaced(other, catalog, from_ms)? {
+            remove(other, false, dry_run, report)?;
         }
     }
     Ok(())
@@ -67,7 +65,8 @@ fn has_topics_of(later: &Manifest, earlier: &Manifest) -> bool {
     topics.all(|topic| saved.contains(&topic.id) || shows_gone(later, topic))
 }
 
-/// Removes all backups of the catalog's branch, and its objects except those that a tier lists.
+/// Removes all backups of the catalog's branch, and its objects except those that another
+/// cluster's tier lists.
 pub fn remove_branch(catalog: &Catalog, dry_run: bool) -> Outcome<Report> {
     catalog.check_no_conflict()?;
     if catalog.has_writer() {
@@ -76,11 +75,11 @@ pub fn remove_branch(catalog: &Catalog, dry_run: bool) -> Outcome<Report> {
         return Err(Error::new(Reason::BranchInUse, ErrorKind::Conflict, what).why(why));
     }
     let mut report = Report::default();
-    remove(catalog, dry_run, &mut report)?;
+    remove(catalog, true, dry_run, &mut report)?;
     Ok(report)
 }
 
-fn remove(catalog: &Catalog, dry_run: bool, report: &mut Report) -> Outcome {
+fn remove(catalog: &Catalog, is_named: bool, dry_run: bool, report: &mut Report) -> Outcome {
     let removed = Pruned {
         before_ms: REMOVED_MS,
         except_ms: BTreeSet::new(),
@@ -90,9 +89,14 @@ fn remove(catalog: &Catalog, dry_run: bool, report: &mut Report) -> Outcome {
     }
     let owner = catalog.owner().map_or(Branch::FIRST, |record| record.owner);
     let excluded = catalog.on_branch(owner).last_intact(i64::MAX)?.excluded;
+    let tiers = LostTiers::of(catalog, is_named)?;
     let sizes = in_parallel(&partitions(catalog)?, |of| {
+        let is_lost = match &tiers {
+            Some(tiers) => tiers.remove(catalog, *of, dry_run)?,
+            None => false,
+        };
         let mut names = catalog.names(*of, None)?;
-        if !names.is_empty() {
+        if !is_lost && !names.is_empty() {
             // A tier without backups may have lost its index, which a repair builds from these.
             let listed = listed_objects(catalog, *of)?;
             let listed = listed.filter(|it| !it.is_empty() || !excluded.contains(&of.0));

@@ -15,7 +15,7 @@ use crate::catalog::{Catalog, Pruned};
 use crate::format::Manifest;
 
 /// A backup may not know of a topic that was created less than this time before it.
-const NEW_TOPIC_MS: i64 = 5_000;
+pub(super) const NEW_TOPIC_MS: i64 = 5_000;
 
 /// Returns the stored partitions of the topics that were purged before `whole`, and whose last
 /// backup is not kept.

@@ -10,6 +10,7 @@ use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_coordinator::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use ottla_protocol::types::TopicId;
 use ottla_state::time_text;
+use ottla_storage::archive::TIER_FOLDER;
 use ottla_store::owner::{Branch, Cause};
 
 use super::RestoreRequest;
@@ -135,6 +136,11 @@ fn follow_owner<'a>(
             is_in_doubt |= chosen.is_none_or(|lost| next.rivals(lost, traces, request));
         }
     }
+    if let Some((line, time_ms)) = chosen.zip(request.time_ms)
+        && time_ms > catalog.undisputed_until_ms(line.catalog.branch())
+    {
+        return Ok(None);
+    }
     let is_named = chosen.is_some_and(|line| line.is_named_by(traces, request));
     Ok(chosen.filter(|_| is_named || !(is_in_doubt || is_disputed)))
 }
@@ -198,6 +204,12 @@ pub fn note_restored(
     };
     let is_last = plan.time_ms >= last.time_ms && last.lacks.is_empty();
     if !is_last || !last.current().all(is_restored) {
+        return Ok(());
+    }
+    // The note allows a prune to delete the tiers that have no backups too.
+    let tiered = catalog.store.list(TIER_FOLDER, None)?;
+    let mut left_out = last.excluded.difference(&sources);
+    if left_out.any(|id| tiered.contains(&id.0.to_string())) {
         return Ok(());
     }
     let metadata = cluster.metadata(None, false)?;

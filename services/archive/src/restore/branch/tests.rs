@@ -273,3 +273,61 @@ fn the_backups_of_a_rival_that_never_noticed_the_conflict_are_neither_assumed_no
     assert_eq!(archive.chosen(None, &[1]), Some(1));
     assert_eq!(archive.prune(1_000), [0, 1]);
 }
+
+#[test]
+fn a_restore_asks_about_a_time_at_which_a_rival_may_have_written_the_shared_branch() {
+    let mut archive = Archive::new();
+    archive.split();
+    let states = archive.catalog().default_branch().err();
+    assert_eq!(states.map(|it| it.reason), Some(Reason::AmbiguousBranch));
+    archive.record.owner = Branch(1);
+    archive.record.conflict_ms = None;
+    archive.write_record();
+    assert_eq!(archive.chosen(Some(50), &[1]), Some(0));
+    assert_eq!(archive.chosen(Some(100), &[1]), None);
+    assert_eq!(archive.chosen(Some(200), &[1]), Some(1));
+}
+
+#[test]
+fn each_branch_has_the_cluster_id_of_its_writer() {
+    let mut archive = Archive::new();
+    archive.record.cluster_id = "new".to_owned();
+    archive.take_over();
+    let is_of = |branch, id| archive.on(branch).is_of_cluster(Some(id));
+    assert!(is_of(0, "cluster") && !is_of(0, "new"));
+    assert!(is_of(1, "new") && !is_of(1, "cluster"));
+    let read = || archive.catalog().default_branch().unwrap().branch();
+    assert_eq!(read(), Branch(0));
+    archive.back_up(1, 200, &[]);
+    assert_eq!(read(), Branch(1));
+}
+
+#[test]
+fn the_tier_of_a_lost_cluster_goes_with_its_branch_unless_it_was_attached() {
+    for is_attached in [false, true] {
+        let mut archive = Archive::new();
+        archive.take_over();
+        let tiered = archive.put_object(0, 1, 10..20);
+        let folder = index_folder((id(1), 0));
+        for branch in 0..=u16::from(is_attached) {
+            let generation = Branch(branch).generations().start;
+            let index =
+                format!(r#"{{"generation":{generation},"recent":[{{"name":"{tiered}"}}]}}"#);
+            let root = IndexName {
+                version: u64::from(branch) + 1,
+                from: 0,
+                size_bytes: index.len() as u64,
+                checksum: checksum(index.as_bytes()),
+                is_root: true,
+            };
+            let path = format!("{folder}/{root}");
+            archive.store.put(&path, vec![index.into()]).unwrap();
+        }
+        archive.restore(210, 3);
+        archive.back_up(1, 220, &[("events", 3)]);
+        assert_eq!(archive.prune(1_000), [1]);
+        assert_eq!(archive.objects(0).len(), usize::from(is_attached));
+        let indexes = archive.store.list(&folder, None).unwrap();
+        assert_eq!(indexes.is_empty(), !is_attached);
+    }
+}
