@@ -108,7 +108,6 @@ fn a_deleted_key_leaves_the_archive_with_a_base_and_the_records_of_a_window_stay
         ottla topic create w -p 1 $COMPACT -c ottla.state.window.ms=1h
         put w a=old; put w a=new; put t person=secret b=1
         await 'grep -rqa secret archive/topics'
-        is "$(jq .format archive/ottla-archive.json)" 1
         put t person=
         await 'put t b=2; put w c=1; ! grep -rqaE "person|secret" archive/topics'
         is "$(jq .format archive/ottla-archive.json)" 2

@@ -2,6 +2,7 @@
 //! that are not shared or that disappear. Logs must retain unarchived records, and any loss must be
 //! reported.
 
+mod bases;
 mod health;
 mod owner;
 

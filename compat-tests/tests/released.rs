@@ -352,6 +352,36 @@ fn a_single_broker_of_2d29d3fe_is_served_at_level_1_until_it_is_finalised() -> R
     serve_and_finalize("2d29d3fe", 1)
 }
 
+#[test]
+fn an_archive_gets_no_base_until_level_2_is_finalised() -> Result<()> {
+    require!(XZ);
+    let folder = tempfile::tempdir()?;
+    let broker = open("2d29d3fe", "clean", folder.path())?;
+    let run = |arguments: &str| ottla_ok(broker.bootstrap(), arguments);
+    let archive = folder.path().join("vault");
+    let back_up_until_base = || -> Result<bool> {
+        for _ in 0..18 {
+            run("produce based -k a value")?;
+            run(&format!(
+                "backup create {} --topics based",
+                archive.display()
+            ))?;
+        }
+        let identity = std::fs::read(archive.join("ottla-archive.json"))?;
+        let identity: serde_json::Value = serde_json::from_slice(&identity)?;
+        Ok(identity["format"] == 2)
+    };
+    run("topic create based -p 1 -c cleanup.policy=compact")?;
+    ensure!(!back_up_until_base()?);
+    for manifest in ottla_compat_tests::tier::files(&archive.join("manifests"), "json") {
+        ensure!(!std::fs::read_to_string(manifest)?.contains("\"base\":"));
+    }
+    run("cluster upgrade --finalize")?;
+    expect_status(broker.bootstrap(), NEWEST_LEVEL, &["ready"])?;
+    ensure!(back_up_until_base()?);
+    Ok(())
+}
+
 fn serve_and_finalize(commit: &str, level: i64) -> Result<()> {
     for left_by in ["clean", "killed"] {
         let folder = tempfile::tempdir()?;

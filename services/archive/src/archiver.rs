@@ -13,6 +13,7 @@ mod location;
 mod manifest_writer;
 mod pruner;
 mod receipt;
+mod renewals;
 mod share;
 mod status;
 mod watcher;

@@ -77,6 +77,8 @@ pub struct Copied {
     last_batch: Option<BatchHeader>,
     has_last_batch: bool,
     pub(crate) last_object: Option<Uploaded>,
+    /// Whether the copy has ended early, because its time was up.
+    pub(crate) is_paused: bool,
 }
 
 /// The offsets of an object that the store has acknowledged.

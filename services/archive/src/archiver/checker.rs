@@ -18,6 +18,7 @@ use ottla_state::time_text;
 use parking_lot::Mutex;
 
 use super::location::ArchiveLocation;
+use super::renewals;
 use super::{POLL_INTERVAL_MIN, PartitionId, Placement, Shared, View, failure, is_left_to_watcher};
 use crate::catalog::{Catalog, Cause, Hole, Part, arrange};
 use crate::format::{PartitionOffsets, Topic, checksum};
@@ -55,6 +56,8 @@ struct Damage {
     holes: Vec<Hole>,
     /// The time of the last backup that does not need the holes, or 0.
     restorable_ms: i64,
+    /// The generation that a repair has begun, because the log had lost tombstones of the holes.
+    renewed: Option<u32>,
     /// The pause doubles with each check, because the log may lack the records too.
     pause: Duration,
     checked: Instant,
@@ -200,11 +203,14 @@ impl Checker {
             return Ok(requests);
         };
         let known = self.damaged.get(&subject.id());
-        let pause = known.map_or(view.poll_interval(), |it| it.pause.saturating_mul(2));
+        let pause = known.map_or_else(|| view.poll_interval(), |it| it.pause.saturating_mul(2));
         let restorable_ms = match known.filter(|it| it.holes == holes) {
             Some(known) => known.restorable_ms,
             None => last_whole_ms(catalog, subject, &first, &holes)?,
         };
+        let later = catalog.names(subject.id(), Some((marks.generation, i64::MAX)))?;
+        let later = later.iter().map(|name| name.generation);
+        let renewed = later.max().filter(|it| *it > marks.generation);
         // Below a lost mount, every object is missing.
         location.check()?;
         let name = format!("{}-{}", subject.topic.name, subject.partition);
@@ -217,6 +223,7 @@ impl Checker {
         let damage = Damage {
             holes,
             restorable_ms,
+            renewed,
             pause: pause.min(view.interval.saturating_mul(requests as u32)),
             checked: now(),
             reporter,
@@ -224,6 +231,11 @@ impl Checker {
         self.damaged.insert(subject.id(), damage);
         let repairs = &self.shared.checks.repairs;
         repairs.lock().insert(subject.id(), marks.end);
+        if renewed.is_some() {
+            let all = self.damaged.iter();
+            let all = all.filter_map(|(id, it)| Some((*id, it.renewed?)));
+            renewals::write(view, catalog, &Vec::from_iter(all))?;
+        }
         Ok(requests)
     }
 }

@@ -13,9 +13,9 @@ use ottla_service::{Board, Context, CopyKind, Reporter};
 use super::coverage::Coverage;
 use super::location::{ArchiveLocation, BackupMarker};
 use super::receipt::Collector;
-use super::{Placement, Shared, View, failure};
+use super::{PartitionId, Placement, Shared, View, failure, renewals};
 use crate::backup::{Goal, Task};
-use crate::format::{Manifest, left_out};
+use crate::format::{Base, Manifest, left_out};
 use crate::parallel::in_parallel;
 use crate::settings::Settings;
 
@@ -38,6 +38,8 @@ pub(super) struct Poll<'a> {
 pub(super) struct ManifestWriter {
     pending: Option<Pending>,
     taken: Option<Instant>,
+    /// The bases of the last goal, with their generations. A large one outlasts several goals.
+    bases: BTreeMap<PartitionId, (u32, Base)>,
     /// The outcome of each step.
     writing: Reporter,
     /// Whether each backup has all topics.
@@ -47,6 +49,7 @@ pub(super) struct ManifestWriter {
 struct Pending {
     goal: Goal,
     marker: BackupMarker,
+    began: Instant,
     announced: Instant,
     receipts: Collector,
     /// The number of incomplete partitions at the last poll, and the number of objects they had.
@@ -61,6 +64,7 @@ impl ManifestWriter {
         ManifestWriter {
             pending: None,
             taken: None,
+            bases: BTreeMap::new(),
             writing: board.reporter(CopyKind::Backup, "writing backups", ""),
             completing: board.reporter(CopyKind::Backup, "completing backups", ""),
         }
@@ -84,7 +88,9 @@ impl ManifestWriter {
         let Some(pending) = &mut self.pending else {
             if self.taken.is_none_or(|at| elapsed(at) >= view.interval) {
                 let began = now();
-                self.pending = Some(Pending::ask(poll, self.taken.is_none())?);
+                let pending = Pending::ask(poll, self.taken.is_none(), &self.bases)?;
+                self.bases = pending.goal.chosen_bases();
+                self.pending = Some(pending);
                 self.taken = Some(began);
             }
             return Ok(());
@@ -148,7 +154,11 @@ fn report(reporter: &Reporter, view: &View, outcome: Outcome) {
 }
 
 impl Pending {
-    fn ask(poll: &Poll<'_>, is_first: bool) -> Outcome<Pending> {
+    fn ask(
+        poll: &Poll<'_>,
+        is_first: bool,
+        bases: &BTreeMap<PartitionId, (u32, Base)>,
+    ) -> Outcome<Pending> {
         let Poll {
             view,
             location,
@@ -164,6 +174,8 @@ impl Pending {
         let unsafe_epochs = all.filter_map(|one| Some((one.id(), one.unsafe_epoch?)));
         let unsafe_epochs = BTreeMap::from_iter(unsafe_epochs);
         goal.check_continuity(&mut cluster, &location.catalog, is_first, &unsafe_epochs)?;
+        renewals::apply(view, &location.catalog, last, &mut goal)?;
+        goal.earlier_bases.clone_from(bases);
         let keep_ms = view.keep.and_then(|it| i64::try_from(it.as_millis()).ok());
         goal.choose_bases(&mut cluster, &location.catalog, keep_ms)?;
         // Below a lost mount, there was no backup to compare the logs with.
@@ -196,6 +208,7 @@ impl Pending {
             receipts: Collector::new(view, &location.catalog, &marker.wanted),
             goal,
             marker,
+            began: now(),
             announced: now(),
             seen: (0, 0),
             idle: Duration::ZERO,
@@ -234,6 +247,7 @@ impl Pending {
         };
         let is_first_copy = missing.iter().any(is_whole_log);
         let stall_timeout = stall_timeout(view, is_first_copy);
+        let is_late = elapsed(self.began) >= STALL_TIMEOUT_MIN.max(view.interval / 2);
         let mut must_wait = false;
         for task in missing {
             let partition = task.partition;
@@ -242,6 +256,10 @@ impl Pending {
                 Some(None) => format!("partition {partition} has no leader"),
                 Some(Some(broker)) if self.idle >= stall_timeout => {
                     format!("broker {broker} has not copied partition {partition}")
+                }
+                // The copy goes on, and the other topics get their backups meanwhile.
+                Some(Some(_)) if is_late && self.goal.bases.contains_key(&task.of()) => {
+                    format!("the new base of partition {partition} is not yet complete")
                 }
                 Some(Some(_)) => {
                     must_wait = true;
@@ -344,6 +362,7 @@ mod tests {
             goal,
             marker: BackupMarker::default(),
             receipts: Collector::default(),
+            began: now(),
             announced: now(),
             seen: (0, 0),
             idle: Duration::ZERO,

@@ -17,6 +17,9 @@ use crate::format::PartitionOffsets;
 
 /// A partition with this many uncopied bytes is copied without waiting for the next backup.
 const EARLY_COPY_BYTES: u64 = 32 << 20;
+/// The copy of a new generation pauses this often in an interval, for the other partitions.
+const PAUSES_PER_INTERVAL: u32 = 4;
+const TURN_MIN: Duration = Duration::from_secs(1);
 
 pub(super) struct CopyRequest {
     pub(super) location: Arc<ArchiveLocation>,
@@ -49,6 +52,8 @@ struct Share {
     tier_versions: BTreeMap<PartitionId, Option<u64>>,
     /// The partitions that have been copied since the newest backup, and their last objects.
     uploaded: BTreeMap<PartitionId, Option<Uploaded>>,
+    /// The end offsets of the new generations whose copies have paused.
+    paused: BTreeMap<PartitionId, i64>,
 }
 
 impl CopyJob {
@@ -103,6 +108,7 @@ impl Share {
             backup_ms: 0,
             tier_versions: BTreeMap::new(),
             uploaded: BTreeMap::new(),
+            paused: BTreeMap::new(),
         }
     }
 
@@ -120,6 +126,8 @@ impl Share {
         let mut tasks = Vec::new();
         let mut is_due = false;
         let repairs = std::mem::take(&mut *shared.checks.repairs.lock());
+        let paused = std::mem::take(&mut self.paused);
+        let turn = TURN_MIN.max(view.interval / PAUSES_PER_INTERVAL);
         let is_mine = |one: &&Placement| one.copier == Some(view.node_id);
         for one in view.partitions.iter().filter(is_mine) {
             // Without an in-sync replica, this broker copies from the leader when a backup asks.
@@ -167,11 +175,16 @@ impl Share {
                 self.copier.continue_in(one.id(), *generation);
             }
             let end = end.filter(|end| *end > stored || renewed.is_some());
-            let end = end.max(repair_end);
+            let paused_end = paused.get(&one.id()).copied().filter(is_here);
+            let is_renewed = renewed.is_some() || paused_end.is_some();
+            let end = end.max(repair_end).max(paused_end);
+            if is_renewed {
+                self.copier.pause_after(one.id(), turn);
+            }
             is_due |= end.is_some();
             if end.is_some() {
                 // The manifest writer has compared the archive with the log only for a wanted end.
-                let is_routine = early_end.is_none() && renewed.is_none();
+                let is_routine = early_end.is_none() && !is_renewed;
                 self.plan_listing(one.id(), log.as_ref().filter(|_| is_routine), request);
             }
             // A replica that was short of disk space may have compacted records that the leader
@@ -179,7 +192,7 @@ impl Share {
             let is_whole = |log: &LocalLog| archived_end.is_none() || log.compacted_to <= stored;
             // A base must have lost all that the leader has compacted, and a repair needs the log
             // from the leader's start on.
-            let log = log.filter(|_| renewed.is_none() && repair_end.is_none());
+            let log = log.filter(|_| !is_renewed && repair_end.is_none());
             tasks.push(Task {
                 topic: one.topic.to_string(),
                 topic_id: one.topic_id,
@@ -254,6 +267,9 @@ impl Share {
                 .filter(|it| it.0 != copied.end)
             {
                 *stored = (copied.end, now());
+            }
+            if copied.is_paused {
+                self.paused.insert(task.of(), task.end);
             }
             let uploaded = self.uploaded.entry(task.of()).or_default();
             *uploaded = copied.last_object.or(*uploaded);

@@ -170,7 +170,8 @@ impl<'a> CutFinder<'a> {
         let is_broken = |partition: &i32| {
             let old = last.offsets(*partition);
             let new = next.offsets(*partition);
-            (has_diverged || old.generation != new.generation)
+            let continues = new.base.continues_backup && new.base.replaces_ms == last.until_ms;
+            (has_diverged || old.generation != new.generation && !continues)
                 && (old.leader_epoch != new.leader_epoch || new.reuses_epoch)
         };
         let flaw = |partition| Flaw {

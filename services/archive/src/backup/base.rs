@@ -18,6 +18,7 @@ use ottla_store::owner::Branch;
 use super::{Goal, Task};
 use crate::catalog::Catalog;
 use crate::format::{Base, PartitionOffsets, Topic, Volume};
+use crate::settings::is_tiered;
 
 /// The level of `ottla.version` from which every broker reads the format of an archive with bases.
 const LEVEL: i16 = 2;
@@ -28,6 +29,8 @@ const ADDED_OBJECTS_MIN: u64 = 16;
 const REQUEST_BYTES: u64 = 256 << 10;
 /// Compaction alone causes at most this many bases in the period for which backups are kept.
 const BASES_PER_KEPT_PERIOD: i64 = 4;
+/// The same, if keys have left the log for good. Each base is a copy of the log in the archive.
+const ERASING_BASES_PER_KEPT_PERIOD: i64 = 20;
 /// Bases leave this many of a branch's generations to truncations.
 const SPARE_GENERATIONS: u32 = 1000;
 
@@ -62,11 +65,14 @@ impl Goal {
             }
             known => known,
         };
+        let age = |base: &Base| time_ms.saturating_sub(base.time_ms);
         candidates.retain(|one| {
             let base = &one.before.base;
-            is_outgrown(base) || one.is_compacted() && is_old(base, time_ms, keep_ms)
+            let may_erase = is_old(age(base), keep_ms, ERASING_BASES_PER_KEPT_PERIOD);
+            is_outgrown(base) || one.is_compacted() && may_erase
         });
         let purged = purged_offsets(cluster, &candidates)?;
+        let mut is_allowed = false;
         for Candidate {
             task,
             before,
@@ -74,16 +80,21 @@ impl Goal {
         } in candidates
         {
             let of = task.of();
+            // A mirror's window also moves with its source's compaction, which drops nothing here.
+            let window_offset = match self.has_been_mirror(of) {
+                true => bounds.window_offset.min(bounds.cleaned_to),
+                false => bounds.window_offset,
+            };
             let mut base = Base {
-                window_offset: bounds.window_offset,
+                window_offset,
                 purged_below: purged.get(&of).copied().unwrap_or(0),
                 ..Base::default()
             };
-            if !is_outgrown(&before.base) && !has_dropped_more(&base, &before.base) {
+            if !is_due(&base, &before.base, age(&before.base), keep_ms) {
                 continue;
             }
             // A store that refuses to replace an object must still get its backups.
-            if self.bases.is_empty()
+            if !std::mem::replace(&mut is_allowed, true)
                 && let Err(error) = catalog.allow_bases()
             {
                 let error = error.summary();
@@ -100,7 +111,8 @@ impl Goal {
             let later = later.iter().map(|name| name.generation);
             if let Some(begun) = later.filter(|it| branch.generations().contains(it)).max() {
                 generation = generation.max(begun);
-                base = Base::default();
+                let earlier = self.earlier_bases.get(&of).filter(|it| it.0 == generation);
+                base = earlier.map(|it| it.1).unwrap_or_default();
             }
             self.renewed.insert(of, generation);
             self.bases.insert(of, base);
@@ -112,6 +124,13 @@ impl Goal {
             }
         }
         Ok(())
+    }
+
+    /// Returns the bases of this backup, with their generations.
+    pub(crate) fn chosen_bases(&self) -> BTreeMap<(TopicId, i32), (u32, Base)> {
+        let all = self.bases.iter();
+        let all = all.filter_map(|(of, base)| Some((*of, (*self.renewed.get(of)?, *base))));
+        all.collect()
     }
 
     fn candidates(&self, catalog: &Catalog) -> Outcome<Vec<Candidate>> {
@@ -126,7 +145,10 @@ impl Goal {
             // Readers take a new generation after an election for a truncation.
             let has_same_leader = before.leader_epoch == now.leader_epoch
                 && before.leader_epoch == self.latest_epoch(of, now);
+            // A tier keeps its objects, so a base would only store them twice.
+            let settings = self.manifest.settings.topics.get(&task.topic);
             let is_candidate = self.is_compacted(task)
+                && !settings.is_some_and(|it| is_tiered(&it.configs))
                 && !self.renewed.contains_key(&of)
                 && has_same_leader
                 && has_spare_generations(before.generation)
@@ -191,13 +213,17 @@ fn is_outgrown(base: &Base) -> bool {
 }
 
 /// In an archive that is never pruned, a new base would remove nothing.
-fn is_old(base: &Base, time_ms: i64, keep_ms: Option<i64>) -> bool {
-    let age_ms = time_ms.saturating_sub(base.time_ms);
-    keep_ms.is_some_and(|keep_ms| age_ms >= keep_ms / BASES_PER_KEPT_PERIOD)
+fn is_old(age_ms: i64, keep_ms: Option<i64>, bases_per_period: i64) -> bool {
+    keep_ms.is_some_and(|keep_ms| age_ms >= keep_ms / bases_per_period)
 }
 
-fn has_dropped_more(new: &Base, old: &Base) -> bool {
-    new.window_offset > old.window_offset || new.purged_below > old.purged_below
+/// `age_ms` is the age of `old`.
+fn is_due(new: &Base, old: &Base, age_ms: i64, keep_ms: Option<i64>) -> bool {
+    let has_compacted = new.window_offset > old.window_offset;
+    let has_erased = new.purged_below > old.purged_below;
+    is_outgrown(old)
+        || has_compacted && is_old(age_ms, keep_ms, BASES_PER_KEPT_PERIOD)
+        || has_erased && is_old(age_ms, keep_ms, ERASING_BASES_PER_KEPT_PERIOD)
 }
 
 fn has_spare_generations(generation: u32) -> bool {
@@ -267,6 +293,22 @@ mod tests {
             }
             assert_eq!(bases, expected_bases, "{log_bytes}");
         }
+    }
+
+    #[test]
+    fn an_expired_tombstone_makes_a_base_due_sooner_than_an_overwritten_value() {
+        let first_due_ms = |window_offset, purged_below, keep_ms| {
+            let new = Base {
+                window_offset,
+                purged_below,
+                ..Base::default()
+            };
+            (0..1000).find(|age_ms| is_due(&new, &Base::default(), *age_ms, keep_ms))
+        };
+        assert_eq!(first_due_ms(9, 9, Some(1000)), Some(50));
+        assert_eq!(first_due_ms(9, 0, Some(1000)), Some(250));
+        assert_eq!(first_due_ms(0, 0, Some(1000)), None);
+        assert_eq!(first_due_ms(9, 9, None), None);
     }
 
     #[test]

@@ -19,7 +19,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use super::goal::leader_epochs;
 use super::{Copied, Copier, Goal, Task, deletes_own_records, diverged, unfinished};
 use crate::catalog::{Catalog, Cause, Part, arrange};
-use crate::format::{Kind, MissedCause, PartitionOffsets};
+use crate::format::{Base, Kind, MissedCause, PartitionOffsets};
 
 /// How long a complete copy waits for the leaders that were elected during it.
 const NEW_LEADER_WAIT: Duration = Duration::from_secs(5);
@@ -98,6 +98,18 @@ impl Goal {
             }
             let known = unsafe_epochs.get(&task.of()).copied();
             let was_unsafe = self.note_unsafe_election(task.of(), before, known);
+            // An unfinished base has begun this generation, and the election has lost nothing.
+            if generation == newest
+                && generation != before.generation
+                && before.base != Base::default()
+                && has_new_epoch(task)
+                && !(was_unsafe || was_other || self.truncated.contains(&task.topic_id))
+                && self
+                    .check_log(cluster, task, &position(before), now)
+                    .is_ok_and(|it| it == Continuity::Continues)
+            {
+                self.bases.entry(task.of()).or_default().continues_backup = true;
+            }
             // In all other cases, the log has been shown to continue the last backup.
             if has_new_epoch(task)
                 && before.leader_epoch.is_some()
@@ -317,6 +329,9 @@ impl Goal {
             let confirmed = log.map(|log| confirm(&task, &copy, &log?));
             if let Some(Err(error)) = confirmed {
                 self.fail(topic_id, error);
+            } else if let Some(base) = self.bases.get_mut(&of) {
+                // The new leader may have compacted less.
+                (base.window_offset, base.purged_below) = (0, 0);
             } else if self.renewed.contains_key(&of) {
                 let why = "its leader changed while it was copied again";
                 self.fail(topic_id, unfinished(&task, why));

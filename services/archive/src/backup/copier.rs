@@ -38,6 +38,8 @@ pub struct Copier {
     tails: BTreeMap<(TopicId, i32), Tail>,
     /// The partitions that the next copy continues at their tails without any listing.
     unlisted: BTreeSet<(TopicId, i32)>,
+    /// For how long the next copy works on these partitions.
+    turns: BTreeMap<(TopicId, i32), Duration>,
 }
 
 impl Copier {
@@ -48,6 +50,7 @@ impl Copier {
             memory_bytes: MEMORY_BYTES,
             tails: BTreeMap::new(),
             unlisted: BTreeSet::new(),
+            turns: BTreeMap::new(),
         }
     }
 
@@ -81,6 +84,11 @@ impl Copier {
         }
     }
 
+    /// Lets the next copy end early in a partition, once it has run for `turn`.
+    pub(crate) fn pause_after(&mut self, of: (TopicId, i32), turn: Duration) {
+        self.turns.insert(of, turn);
+    }
+
     /// Makes the next copy of a partition list its objects again.
     pub(crate) fn forget(&mut self, of: (TopicId, i32)) {
         self.tails.remove(&of);
@@ -111,7 +119,9 @@ impl Copier {
         watcher: &mut dyn FnMut(&Progress) -> bool,
     ) -> Outcome<Vec<Copied>> {
         let plans = self.plans(tasks)?;
-        self.run(cluster, tasks, plans, watcher)
+        let copied = self.run(cluster, tasks, plans, watcher);
+        self.turns.clear();
+        copied
     }
 
     fn run(
@@ -208,7 +218,8 @@ struct Run<'a, 'scope, 'task> {
 
 impl<'scope> Run<'_, 'scope, '_> {
     fn finish(mut self, scope: &Scope<'scope, '_>) -> Outcome {
-        let mut moved_at = now();
+        let started = now();
+        let mut moved_at = started;
         loop {
             let began = now();
             let size_before = self.progress.size_bytes;
@@ -223,6 +234,10 @@ impl<'scope> Run<'_, 'scope, '_> {
                 other => other?,
             };
             for at in chosen {
+                let turn = self.copier.turns.get(&self.partition_copiers[at].task.of());
+                if turn.is_some_and(|turn| elapsed(started) >= *turn) {
+                    self.partition_copiers[at].pause();
+                }
                 for (name, chunks) in std::mem::take(&mut self.partition_copiers[at].sealed) {
                     self.collect(PARALLEL - 1)?;
                     let folder = folder(self.partition_copiers[at].task.of());

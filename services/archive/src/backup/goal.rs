@@ -38,7 +38,9 @@ pub struct Goal {
     pub(crate) renewed: BTreeMap<(TopicId, i32), u32>,
     /// Whether the cluster's level allows bases, and the partitions that get one with this backup.
     pub(super) has_bases: bool,
-    pub(super) bases: BTreeMap<(TopicId, i32), Base>,
+    pub(crate) bases: BTreeMap<(TopicId, i32), Base>,
+    /// The bases that the writer's last backup chose, with their generations.
+    pub(crate) earlier_bases: BTreeMap<(TopicId, i32), (u32, Base)>,
     /// How often each partition was found in a new generation while this backup waited for it.
     pub(super) restarts: BTreeMap<(TopicId, i32), usize>,
     /// For each renewed partition, the offset below which its last backup restores all records.
@@ -292,7 +294,7 @@ impl Goal {
         }
         let mut last = last.partition_offsets();
         for (of, &generation) in &self.renewed {
-            let marks = last.entry(*of).or_insert(catalog.no_offsets());
+            let marks = last.entry(*of).or_insert_with(|| catalog.no_offsets());
             if marks.generation < generation {
                 marks.generation = generation;
                 marks.end = 0;

@@ -112,6 +112,21 @@ impl<'a> PartitionCopier<'a> {
         self.check = Check::Due;
     }
 
+    /// Ends the copy at the offset that it has reached, if a later copy can continue there.
+    pub(super) fn pause(&mut self) {
+        let is_last = self.plan.gaps.len() == 1 && self.copied.error.is_none();
+        if let Some(gap) = self.plan.gaps.front_mut()
+            && is_last
+            && gap.offsets.start > self.plan.tail.end
+            // A later copy knows only the boundary, and would begin again.
+            && self.purged_before_copy <= gap.boundary.compacted_below
+        {
+            gap.offsets.end = gap.offsets.start;
+            self.copied.is_paused = true;
+            self.end_gap();
+        }
+    }
+
     /// Handles a permanent error of the leader. A lost object of a tier is lost to the log too, and
     /// must not keep the newer records from being copied.
     pub(super) fn fail(&mut self, error: Error) -> Outcome {
@@ -336,6 +351,37 @@ mod tests {
             }
             assert_eq!(copier.plan.tail.generation, generation);
         }
+    }
+
+    #[test]
+    fn a_paused_copy_stores_what_it_has_and_ends_there() {
+        let task = Task {
+            topic: "settings".into(),
+            topic_id: Default::default(),
+            partition: 0,
+            replica: None,
+            end: 9,
+        };
+        let plan = Plan {
+            gaps: [Gap::new(0..task.end, Boundary::default())].into(),
+            ..Plan::default()
+        };
+        let mut copier = PartitionCopier::new(&task, plan, &BufferPool::default(), usize::MAX);
+        copier.pause();
+        assert_eq!(copier.wants(), Some(0));
+        let batch = BatchBuilder::new().base_offset(Offset(0));
+        let range = BatchRange {
+            end: 3,
+            batches: batch.last_offset_delta(2).build().unwrap().freeze(),
+            append_metadata: Some(AppendTimeMetadata::default().encode()),
+            ..BatchRange::default()
+        };
+        copier.take(range).unwrap();
+        assert_eq!(copier.wants(), Some(3));
+        copier.pause();
+        assert!(copier.copied.is_paused && copier.wants().is_none());
+        assert_eq!(copier.sealed[0].0.offsets, 0..3);
+        assert_eq!(copier.plan.tail.end, 3);
     }
 
     #[test]

@@ -68,7 +68,9 @@ impl Tail {
         let names = catalog.names(task.of(), Some((self.generation, self.end)))?;
         let continues = |it: &Name| it.generation == self.generation && it.size_bytes().is_some();
         let parts = arrange(task.of(), &names, self.generation, self.end..self.end);
-        if !names.iter().all(continues) || parts.iter().any(Part::needs_copy) {
+        // Only the first object of a generation shows which expired tombstones are harmless.
+        let lacks_boundary = self.end == 0 && !names.is_empty();
+        if lacks_boundary || !names.iter().all(continues) || parts.iter().any(Part::needs_copy) {
             return Ok(None);
         }
         if let Some(Part::Object(object)) = parts.last() {

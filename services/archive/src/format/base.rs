@@ -20,6 +20,9 @@ pub struct Base {
     pub window_offset: i64,
     /// The offset below which tombstones had expired by then, or 0 if that is unknown.
     pub purged_below: i64,
+    /// Whether the leader changed after the replaced backup, and its log was shown to continue it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub continues_backup: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
