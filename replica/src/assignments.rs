@@ -32,6 +32,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use uuid::Uuid;
 
+use crate::checkpoints;
 use crate::clock::Clock;
 use crate::deleted_topics::DeletedTopics;
 use crate::deletion::Reason;
@@ -343,7 +344,13 @@ fn apply_role(
     now: Instant,
 ) {
     let role = assignment(applier.node_id, assigned);
-    if partition.assign_with_timeout(role.clone(), now).is_err() {
+    if let Some(truncation) = role.truncation
+        && partition.awaits_truncation(truncation)
+    {
+        let truncate = || partition.assign(role.clone(), now);
+        let name = partition.name();
+        checkpoints::lower(&partition.log_dir(), &name, truncation.offset, truncate);
+    } else if partition.assign_with_timeout(role.clone(), now).is_err() {
         let later = Arc::clone(partition);
         let role = role.clone();
         let work = move || later.assign(role, now);

@@ -74,6 +74,44 @@ pub(crate) fn copy_entries(dir: &LogDir, renames: &[Rename]) -> Result<(), Check
     Ok(())
 }
 
+/// Lowers a log's entries to `end`, where a failback truncates it. After a crash, the former ones
+/// would hide the records that get those offsets, and make the shorter log look like a loss. The
+/// files stay locked during `truncate`, so that no other writer puts those entries back.
+pub(crate) fn lower(dir: &LogDir, name: &TopicPartition, end: Offset, truncate: impl FnOnce()) {
+    let _writing = dir.checkpointing.lock();
+    let mut starts = dir.log_starts.lock();
+    if let Err(error) = lower_entries(dir, name, end, &mut starts) {
+        tracing::error!(%name, %error, "could not write the checkpoint files for a failback");
+    }
+    truncate();
+}
+
+fn lower_entries(
+    dir: &LogDir,
+    name: &TopicPartition,
+    end: Offset,
+    starts: &mut PartitionOffsets,
+) -> Result<(), CheckpointError> {
+    if starts.get(name).is_some_and(|start| *start > end) {
+        let mut now = starts.clone();
+        log_starts::set_entry(&mut now, name.clone(), end);
+        dir.write_offsets(checkpoint::LOG_START_OFFSETS, &now)?;
+        *starts = now;
+    }
+    for file in [
+        checkpoint::RECOVERY_POINTS,
+        checkpoint::CLEANER_OFFSETS,
+        checkpoint::HIGH_WATERMARKS,
+    ] {
+        let mut offsets = checkpoint::read_offsets(&*dir.disk, file)?.unwrap_or_default();
+        if offsets.get(name).is_some_and(|offset| *offset > end) {
+            offsets.insert(name.clone(), end);
+            dir.write_offsets(file, &offsets)?;
+        }
+    }
+    Ok(())
+}
+
 /// Removes [`SUSPECT_MARKER`] when no log is suspect any more. Blocks on the disk.
 pub(crate) fn clear_suspect(partitions: &PartitionMap, dir: &Arc<LogDir>) {
     if !dir.is_marked_suspect.load(Ordering::Acquire) {

@@ -222,7 +222,7 @@ impl LogStarts {
 }
 
 /// Sets a partition's entry. A log that starts at offset 0 has none.
-fn set_entry(offsets: &mut PartitionOffsets, name: TopicPartition, start: Offset) {
+pub(crate) fn set_entry(offsets: &mut PartitionOffsets, name: TopicPartition, start: Offset) {
     if start > Offset::ZERO {
         offsets.insert(name, start);
     } else {

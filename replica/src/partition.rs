@@ -31,7 +31,7 @@ mod retaining;
 pub mod state;
 mod tiering;
 mod transactions;
-mod truncating;
+pub(crate) mod truncating;
 mod writing;
 
 use std::collections::{BTreeMap, VecDeque};

@@ -36,7 +36,7 @@ use crate::listener::PartitionListener;
 use crate::log_dirs::{DirAssignment, LogDir, LogDirs, Rename, is_device_error};
 use crate::manager::ReplicaManager;
 use crate::partition::map::HostedTopic;
-use crate::partition::{Assignment, Partition};
+use crate::partition::{Assignment, Partition, truncating};
 use crate::readiness::Readiness;
 use crate::trust::{self, DirEvidence, JournalEvidence, LastRun, LogEvidence, Trust};
 
@@ -393,6 +393,12 @@ impl Recovery {
         let (mut log, report) = Log::open(disk, &dir, config, open, self.now_ms)?;
         if let Some(compacted_to) = of(&files.compacted) {
             log.set_compacted_to(compacted_to);
+        }
+        if let Some(truncation) = task.topic.partitions[task.index as usize].truncation
+            && truncating::is_due(&log, truncation, None)
+        {
+            // The partition truncates the log before any writer of those files can see it.
+            crate::checkpoints::lower(place, &name, truncation.offset, || ());
         }
         log_report(&name, &report);
         Ok((log, report))

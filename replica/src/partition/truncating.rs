@@ -13,7 +13,7 @@ use super::{Effects, Inner, LogSlot, Partition, PartitionError};
 /// Whether the log still has offsets that the truncation removes. A crash can lose the epoch of the
 /// last record of an empty log. `previous_epoch`, in which the replica has been until now, then
 /// takes its place.
-fn is_due(log: &Log, truncation: LogTruncation, previous_epoch: Option<LeaderEpoch>) -> bool {
+pub(crate) fn is_due(log: &Log, truncation: LogTruncation, previous_epoch: Option<LeaderEpoch>) -> bool {
     let end = log.log_end_offset();
     let last_epoch = match log.log_start_offset() < end {
         true => log.leader_epochs().epoch_of(Offset(end.0 - 1)),
@@ -24,6 +24,15 @@ fn is_due(log: &Log, truncation: LogTruncation, previous_epoch: Option<LeaderEpo
 }
 
 impl Partition {
+    /// Whether the assignment that has this truncation will remove records.
+    pub(crate) fn awaits_truncation(&self, truncation: LogTruncation) -> bool {
+        let awaits = self.with_lock_timeout(|inner, _| {
+            let epoch = inner.state.leader_epoch();
+            Ok(is_due(inner.log()?, truncation, Some(epoch)))
+        });
+        awaits.unwrap_or(false)
+    }
+
     /// Blocks on the disk if the truncation is due. A log that cannot be truncated goes offline
     /// until the next start, because it must not serve the removed records.
     pub(super) fn apply_truncation(
