@@ -14,8 +14,8 @@
 //! - An unclean election loses a transaction marker. Here a topic that allows such elections has no
 //!   transactions, and none is open during a recovery of the quorum.
 //! - The operator's commands are lost in a recovery of the quorum. Here they end before it.
-//! - A copy has a shorter retention than its source. And the archive and the table of a topic that
-//!   a failback has truncated or replaced need not have its earlier records here.
+//! - The archive and the table of a topic that a failback has truncated or replaced need not have
+//!   its earlier records here.
 //! - A mishap meets other faults or a link. Here it follows the audit of a single cluster.
 //! - The cases of [`restrict`].
 //!

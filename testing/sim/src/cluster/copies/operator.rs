@@ -171,9 +171,12 @@ impl Operator {
         if self.shared.scenario.has_link() {
             self.until(|it| it.create_link(Side::West))?;
         }
-        for topic in topics.iter().filter(|topic| topic.copy_keeps_all) {
-            let resource = Resource::Topic(topic.name);
-            self.until(|it| it.set(Side::West, &resource, "retention.ms", "-1"))?;
+        for topic in &topics {
+            let unlimited = topic.copy_keeps_all.then_some(-1);
+            if let Some(ms) = topic.copy_retention_ms.or(unlimited) {
+                let (resource, ms) = (Resource::Topic(topic.name), ms.to_string());
+                self.until(|it| it.set(Side::West, &resource, "retention.ms", &ms))?;
+            }
         }
         self.shared.control.lock().holds_producers = false;
         for side in self.shared.scenario.sides() {

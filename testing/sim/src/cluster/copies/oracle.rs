@@ -73,6 +73,8 @@ pub(crate) struct Topic {
     pub(crate) is_linked: bool,
     /// Whether the copy in the west has an unlimited retention of its own.
     pub(crate) copy_keeps_all: bool,
+    /// The own retention of the copy in the west, if only the east keeps everything.
+    pub(crate) copy_retention_ms: Option<i64>,
     pub(crate) table: Option<TableKind>,
 }
 

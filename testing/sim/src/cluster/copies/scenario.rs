@@ -115,6 +115,10 @@ impl Scenario {
             let keeps_all = topic.retention_ms.is_none() && !topic.is_compacted;
             topic.is_linked = has_link && (keeps_all || !is_exact);
             topic.copy_keeps_all &= topic.is_linked;
+            // These seeds fail back, after a planned and after a forced failover.
+            if matches!(seed % 32, 10 | 22) && keeps_all && !topic.allows_unclean {
+                topic.copy_retention_ms = topic.is_linked.then_some(RETENTION_MS);
+            }
         }
         let is_linked = topics.iter().any(|topic| topic.is_linked);
         let any_side = |rng: &mut StdRng| match is_linked && rng.random_bool(0.5) {

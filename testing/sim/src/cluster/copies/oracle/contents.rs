@@ -288,7 +288,15 @@ impl Oracle {
                 && record.offset < Some(trim.offset)
                 && (trim.side == Side::West || !keeps_all)
         });
-        if is_trimmed || (has_expired && !keeps_all) {
+        // The east keeps its own records in place, whatever the west has removed.
+        let removed_in_west_by_ms = match (reading.side, record.origin.side) {
+            (Side::West, _) => by_ms,
+            (Side::East, Side::East) if reading.content != Content::SetAside => i64::MIN,
+            (Side::East, _) => reading.ended_ms,
+        };
+        let has_expired_in_west =
+            topic.copy_retention_ms.is_some_and(|ms| record.id + ms <= removed_in_west_by_ms);
+        if is_trimmed || has_expired_in_west || (has_expired && !keeps_all) {
             return true;
         }
         let is_state = reading.content == Content::Table(TableKind::State);

@@ -152,6 +152,7 @@ impl Oracle {
             CopyKind::Link => {
                 has_source_compaction
                     || topic.retention_ms.is_some()
+                    || (side == Side::East && topic.copy_retention_ms.is_some())
                     || events.is_trimmed(side.other(), name)
             }
             CopyKind::Archive | CopyKind::Table => {
