@@ -397,6 +397,9 @@ fn after_a_failover_the_old_source_follows_and_sets_aside_what_only_it_has() -> 
     soon_says(b, "link list -o ndjson", r#""lag":2"#)?;
     let settings = old.kill()?;
     soon_says(b, "link list -o ndjson", r#""lag":null"#)?;
+    let metrics = new.http_get("/metrics")?.1;
+    assert!(metrics.contains("\nottla_link_lag_seconds{"));
+    assert!(!metrics.contains(r#"ottla_link_lag_records{link="out",topic="torn"}"#));
     refused(
         b,
         &format!("link create dead --from {a} --topics x"),
@@ -526,6 +529,16 @@ fn after_a_hidden_loss(
     hide: impl FnOnce(&str, &str) -> Result<()>,
     check: impl FnOnce(&str) -> Result<()>,
 ) -> Result<()> {
+    after_a_prepared_loss(has_election, |_, _| Ok(()), hide, check)
+}
+
+/// Like [`after_a_hidden_loss`]. `prepare` runs while the link still follows the first source.
+fn after_a_prepared_loss(
+    has_election: bool,
+    prepare: impl FnOnce(&str, &str) -> Result<()>,
+    hide: impl FnOnce(&str, &str) -> Result<()>,
+    check: impl FnOnce(&str) -> Result<()>,
+) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let source = Broker::start(quick(Settings::new(folder.path())?))?;
     let copy = Broker::start_ours(quick)?;
@@ -538,6 +551,7 @@ fn after_a_hidden_loss(
     ottla(a, "produce t -k b b; produce t -k c c")?;
     ottla(b, &format!("link create l --from {a} --topics t"))?;
     soon_equal(a, b, "t")?;
+    prepare(a, b)?;
 
     let settings = source.kill()?;
     std::fs::remove_dir_all(settings.data())?;
@@ -616,6 +630,25 @@ fn a_copy_goes_on_if_the_trim_that_hides_a_truncation_lies_inside_a_batch() -> R
 fn a_copy_that_follows_a_trim_at_its_end_reports_the_truncation_before_it() -> Result<()> {
     let trim = |source: &str, _: &str| ottla(source, "topic trim t --before 3 --yes").map(drop);
     after_a_hidden_truncation(true, trim, |copy| {
+        soon_has_problems(copy, &["missed_records"])?;
+        assert_eq!(gaps(copy, "l")?, ["t 0..3"]);
+        Ok(())
+    })
+}
+
+#[test]
+fn an_empty_copy_reports_a_truncation_of_a_source_that_is_empty_again() -> Result<()> {
+    let empty = |source: &str, copy: &str| {
+        ottla(source, "topic trim t --before 3 --yes")?;
+        eventually(|| {
+            ensure!(client::watermarks(copy, "t", 0)? == (3, 3));
+            Ok(())
+        })
+    };
+    let regrow = |source: &str, _: &str| {
+        ottla(source, "produce t x y; topic trim t --before 3 --yes").map(drop)
+    };
+    after_a_prepared_loss(true, empty, regrow, |copy| {
         soon_has_problems(copy, &["missed_records"])?;
         assert_eq!(gaps(copy, "l")?, ["t 0..3"]);
         Ok(())
@@ -1483,7 +1516,27 @@ fn a_failback_brings_back_the_values_that_diverging_records_have_compacted_away(
         a,
         &format!("link create back --from {b} --topics t --set-aside"),
     )?;
+    assert!(values(a, "set-aside-1.t")?.starts_with("shared late"));
     soon_says(a, "consume t -e", "first\nshared")
+}
+
+#[test]
+fn a_crash_does_not_undo_a_truncation_below_the_log_start_offset() -> Result<()> {
+    let data = tempfile::tempdir()?;
+    let old = Broker::start(quick(Settings::new(data.path())?))?;
+    let new = Broker::start_ours(quick)?;
+    let (a, b) = (&old.bootstrap().to_owned(), new.bootstrap());
+    ottla(a, "topic create t -p 2; produce t -p 0 a; produce t -p 1 b")?;
+    let out = format!("link create out --from {a} --topics t; link promote out");
+    ottla(b, &format!("{out}; produce t -p 1 newer"))?;
+    ottla(a, "produce t -p 1 late later")?;
+    ottla(a, "topic trim t:1 --before 1 --yes")?;
+    let old = Broker::start(old.stop()?)?;
+    let back = format!("link create back --from {b} --topics t --set-aside");
+    ottla(a, &format!("{back}; link promote back"))?;
+    let _old = Broker::start(old.kill()?)?;
+    assert_eq!(eventually(|| client::watermarks(a, "t", 1))?, (0, 2));
+    soon_has_problems(a, &[]).map(drop)
 }
 
 #[test]

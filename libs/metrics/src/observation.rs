@@ -171,7 +171,8 @@ pub struct ScrubSample {
 pub struct LinkSample {
     pub link: String,
     pub topic: String,
-    pub lag_records: i64,
+    /// `None` while the source's end of a partition is unknown or outdated.
+    pub lag_records: Option<i64>,
     pub lag_ms: i64,
 }
 

@@ -1199,11 +1199,13 @@ pub const METRICS: &[Metric] = &[
     gauge(
         "ottla_link_lag_records",
         "records",
-        "Offsets by which the partitions led by this broker are behind the cluster link's source, \
-         as last seen.",
+        "Offsets by which the partitions led by this broker are behind the cluster link's source. \
+         It is absent while the source does not respond.",
         Labeled(&["link", "topic"], |gathered, samples| {
             for one in &gathered.observation.links {
-                samples.add(&[&one.link, &one.topic], one.lag_records as f64);
+                if let Some(lag) = one.lag_records {
+                    samples.add(&[&one.link, &one.topic], lag as f64);
+                }
             }
         }),
     ),

@@ -13,7 +13,11 @@ use super::{Effects, Inner, LogSlot, Partition, PartitionError};
 /// Whether the log still has offsets that the truncation removes. A crash can lose the epoch of the
 /// last record of an empty log. `previous_epoch`, in which the replica has been until now, then
 /// takes its place.
-pub(crate) fn is_due(log: &Log, truncation: LogTruncation, previous_epoch: Option<LeaderEpoch>) -> bool {
+pub(crate) fn is_due(
+    log: &Log,
+    truncation: LogTruncation,
+    previous_epoch: Option<LeaderEpoch>,
+) -> bool {
     let end = log.log_end_offset();
     let last_epoch = match log.log_start_offset() < end {
         true => log.leader_epochs().epoch_of(Offset(end.0 - 1)),

@@ -234,7 +234,7 @@ impl Runner for LinkService {
             samples.extend(topics.map(|topic| LinkSample {
                 link: link.clone(),
                 topic: topic[0].at.0.clone(),
-                lag_records: topic.iter().filter_map(Progress::lag_records).sum(),
+                lag_records: topic.iter().map(Progress::current_lag_records).sum(),
                 lag_ms: topic.iter().map(|one| one.lag_ms).max().unwrap_or(0),
             }));
         }

@@ -118,7 +118,9 @@ fn is_compacting(policy: Option<&String>) -> bool {
 }
 
 fn after<'a>(here: &'a Keys, changed: &'a Changed, key: &str) -> Option<&'a String> {
-    changed.get(key).map_or(here.get(key), Option::as_ref)
+    changed
+        .get(key)
+        .map_or_else(|| here.get(key), Option::as_ref)
 }
 
 /// Returns the changes that turn the settings of a copy into `wanted`, as far as its `own` keys and

@@ -131,6 +131,11 @@ impl Progress {
         Some(self.source_end?.saturating_sub(self.end?).max(0))
     }
 
+    /// Like [`Progress::lag_records`], but `None` if a report has only the last known value.
+    pub fn current_lag_records(&self) -> Option<i64> {
+        self.lag_records().filter(|_| !self.is_outdated)
+    }
+
     /// Returns the first offset from which a promoted copy may lack committed records.
     pub fn lacks_from(&self) -> Option<i64> {
         self.aborted_from.or(self.end)

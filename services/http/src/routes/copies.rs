@@ -89,7 +89,11 @@ fn link(status: Status) -> Link {
     let mut topics = BTreeMap::new();
     for one in &status.partitions {
         let (records, ms) = topics.entry(one.at.0.clone()).or_insert((Some(0), 0));
-        *records = records.zip(one.lag_records()).map(|(sum, lag)| sum + lag);
+        let lag = match status.link.state.has_ended() {
+            true => one.lag_records(),
+            false => one.current_lag_records(),
+        };
+        *records = records.zip(lag).map(|(sum, lag)| sum + lag);
         *ms = one.lag_ms.max(*ms);
     }
     let mirror = |(topic, (lag_records, lag_ms))| Mirror {

@@ -38,6 +38,7 @@ pub(super) struct ClusterPair<'a> {
 pub(super) struct Part {
     /// The first offset of the diverging records, or else the end of the log.
     own_from: i64,
+    start: i64,
     /// The end of the log after a truncation. It is 0 if a diverged log keeps nothing.
     kept_to: i64,
     /// The log start offset, if the source has removed records that this log still has.
@@ -99,6 +100,7 @@ impl ClusterPair<'_> {
             let keeps_nothing = objection.is_some() && own_from <= start;
             parts.push(Part {
                 own_from,
+                start,
                 kept_to: if keeps_nothing { 0 } else { own_from },
                 older_from,
                 was_written: end > 0,
@@ -292,7 +294,12 @@ impl ClusterPair<'_> {
     /// and the link creates it again.
     pub(super) fn replace(&mut self, topic: &Existing, link: &str) -> Outcome {
         let name = &topic.name;
-        let aside = self.set_aside(topic, link, |part| part.older_from.unwrap_or(part.own_from))?;
+        // A batch that is in both logs may have lost more records to the source's compaction.
+        let from: fn(&Part) -> i64 = match self.can_truncate && self.has_compacted_tail(topic)? {
+            true => |part| part.start,
+            false => |part| part.older_from.unwrap_or(part.own_from),
+        };
+        let aside = self.set_aside(topic, link, from)?;
         keep_settings(self.here, name, link)?;
         // A deleted `_schemas` would be kept, and block the registry. Its records are safe in the
         // source and in the topic that was set aside.
@@ -304,6 +311,15 @@ impl ClusterPair<'_> {
             deleted?;
         }
         self.report(topic, "is copied again from the start", &aside);
+        for (index, part) in topic.parts.iter().enumerate() {
+            if from(part) < part.own_from {
+                self.here.log_notice(&format!(
+                    "  {name}-{index}: the older offsets {} to {}, which the source may lack",
+                    from(part),
+                    part.own_from - 1
+                ));
+            }
+        }
         Ok(())
     }
 

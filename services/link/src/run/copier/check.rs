@@ -88,9 +88,11 @@ impl Copier {
         let known = self.run.note(at, |one| one.checked).flatten();
         let known = known.filter(|known| known.end.0 >= end);
         let saved = known.is_none().then(|| saved_check(link, at, topic));
-        let last_epoch = known
-            .or_else(|| saved.flatten())
-            .and_then(|one| one.last_epoch);
+        let stored = known.or_else(|| saved.flatten());
+        let last_epoch = stored.and_then(|one| one.last_epoch);
+        // The first epoch is only assumed for a partition of which the link has stored nothing.
+        let is_stored = || known.is_some() || link.checked.contains_key(&key_of(at, topic));
+        let stored = stored.filter(|_| is_stored());
         // A source that is put back to a snapshot reuses its epochs, so the saved one counts only
         // where the source may have removed the copy's last batch first.
         let saved = saved.flatten().filter(|_| {
@@ -103,10 +105,16 @@ impl Copier {
         let mut answer = self.continuity(at, leader, known, saved, was_truncated, &range)?;
         if let Some(copy) = known.or(saved)
             && !was_truncated
-            && matches!(answer, Continuity::Continues | Continuity::Unknown)
+            && matches!(
+                answer,
+                Continuity::Continues | Continuity::Gap(_) | Continuity::Unknown
+            )
         {
             match self.compare_removed(layout, at, leader, copy, &range)? {
                 Comparison::Same => answer = Continuity::Continues,
+                Comparison::Different if range.log_start_offset > end => {
+                    answer = Continuity::Gap(Offset(0)..Offset(range.log_start_offset));
+                }
                 // No record is left that could mix with the copy's, so copying goes on.
                 Comparison::Different => {
                     answer = Continuity::Unknown;
@@ -133,7 +141,7 @@ impl Copier {
             }
             Continuity::Gap(_) => {}
             Continuity::Unknown => {
-                let is_truncated = is_truncated || self.has_other_epoch(at, end, last_epoch)?;
+                let is_truncated = is_truncated || self.has_other_epoch(at, stored, &range)?;
                 self.store_doubt(at, topic, known.or(saved), is_truncated, &range)?
             }
         }
@@ -181,7 +189,8 @@ impl Copier {
     }
 
     /// Compares the copy's last record by its leader epoch, if the source has had an election and
-    /// starts just after that record. Only Ottla remembers the epoch of a removed record.
+    /// has removed that record. Only Ottla remembers the epoch of a removed record, and its unsafe
+    /// elections. A log that was empty at the last check may have been truncated too.
     fn compare_removed(
         &mut self,
         layout: &Layout,
@@ -190,34 +199,63 @@ impl Copier {
         mut copy: Position,
         range: &BatchRange,
     ) -> Outcome<Comparison> {
+        copy.start = Offset(0);
         copy.end = Offset(range.from);
-        let is_open = range.log_start_offset == range.from
+        let is_open = range.log_start_offset >= range.from
             && copy.start < copy.end
             && copy.checked_in != Some(LeaderEpoch(leader.epoch))
             && self.states[at].checked != Some(leader);
         let Some(topic) = layout.topics.get(&at.0).filter(|_| is_open) else {
             return Ok(Comparison::NotCompared);
         };
-        let bounds = bounds_of(&mut self.source, self.broker, topic.id, at.1)?;
-        let log = bounds.map(|bounds| bounds.evidence(copy.end));
-        Ok(match log.map(|log| continuity::check(&copy, &log)) {
-            Some(Continuity::Continues) => Comparison::Same,
+        let Some(bounds) = bounds_of(&mut self.source, self.broker, topic.id, at.1)? else {
+            return Ok(Comparison::NotCompared);
+        };
+        let checked_in = copy.checked_in;
+        let is_hidden = checked_in.is_some_and(|epoch| bounds.hides_truncation_after(epoch));
+        Ok(match continuity::check(&copy, &bounds.evidence(copy.end)) {
+            Continuity::Continues if range.log_start_offset == range.from => Comparison::Same,
             // Without its own epoch, the copy may have got records after the saved check.
-            Some(Continuity::Diverged { .. }) if copy.last_epoch.is_some() => Comparison::Different,
+            Continuity::Diverged { .. } if copy.last_epoch.is_some() => Comparison::Different,
+            _ if is_hidden => Comparison::Different,
             _ => Comparison::NotCompared,
         })
     }
 
-    /// Whether the source's record before `end` has another leader epoch than the one that was
-    /// copied, which the copy may have removed since.
-    fn has_other_epoch(&mut self, at: &At, end: i64, copied: Option<LeaderEpoch>) -> Outcome<bool> {
-        let Some(copied) = copied else {
+    /// Whether the source's record before the copy's end has another leader epoch than the one that
+    /// was copied. The copy may have removed that record since, so the `stored` epochs decide.
+    fn has_other_epoch(
+        &mut self,
+        at: &At,
+        stored: Option<Position>,
+        range: &BatchRange,
+    ) -> Outcome<bool> {
+        let Some(mut copy) = stored else {
             return Ok(false);
         };
+        let end = range.from;
+        copy.end = Offset(end);
+        let epochs = self.source.end_of_epoch(self.broker, at, &copy)?;
+        if matches!(epochs, Epochs::EndOf { end, .. } if end < copy.end) {
+            return Ok(true);
+        }
         let theirs = batch_at(&mut self.source, self.broker, at, end - 1)?;
+        // The next check takes the evidence for a removed record.
+        if theirs.is_lost && range.log_start_offset < end {
+            return Err(stored::timed_out(format!(
+                "the source has removed offset {} of {}-{} during its comparison",
+                end - 1,
+                at.0,
+                at.1
+            )));
+        }
+        let is_other = |epoch: LeaderEpoch| match copy.last_epoch {
+            Some(copied) => epoch != copied,
+            None => copy.checked_in.is_some_and(|checked_in| epoch > checked_in),
+        };
         let mut headers = theirs.headers();
         Ok(headers
-            .any(|it| it.record_count > 0 && it.base_offset.0 < end && it.leader_epoch != copied))
+            .any(|it| it.record_count > 0 && it.base_offset.0 < end && is_other(it.leader_epoch)))
     }
 
     /// Stores the offsets at which nothing rules out a truncation as a gap. Copying goes on,
@@ -278,7 +316,10 @@ impl Copier {
             let saved = saved_check(link, at, topic)?;
             let checked = self.run.note(at, |one| one.checked)??;
             let epoch = checked.checked_in?;
-            is_outdated(&saved, &checked, || has_own_retention(link, topic)).then(|| {
+            // A copy that has only skipped offsets in the first epoch has no other reason.
+            let is_first = checked.end.0 > 0 && !link.checked.contains_key(&key_of(at, topic));
+            let keeps_more = || has_own_retention(link, topic);
+            (is_first || is_outdated(&saved, &checked, keeps_more)).then(|| {
                 let last = checked.last_epoch.map_or(-1, |epoch| epoch.0);
                 let key = format!("{CHECKED_PREFIX}{}", key_of(at, topic));
                 (key, Some(format!("{},{},{last}", epoch.0, checked.start.0)))

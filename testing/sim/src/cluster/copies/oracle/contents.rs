@@ -294,8 +294,9 @@ impl Oracle {
             (Side::East, Side::East) if reading.content != Content::SetAside => i64::MIN,
             (Side::East, _) => reading.ended_ms,
         };
-        let has_expired_in_west =
-            topic.copy_retention_ms.is_some_and(|ms| record.id + ms <= removed_in_west_by_ms);
+        let has_expired_in_west = topic
+            .copy_retention_ms
+            .is_some_and(|ms| record.id + ms <= removed_in_west_by_ms);
         if is_trimmed || has_expired_in_west || (has_expired && !keeps_all) {
             return true;
         }
