@@ -50,7 +50,7 @@ impl ObjectName {
     pub fn new(name: Name) -> Option<ObjectName> {
         match name.kind {
             Kind::Records(seal) => Some(ObjectName { name, seal }),
-            Kind::Damaged(_) | Kind::Removed => None,
+            Kind::Damaged(_) | Kind::Removed | Kind::Inherited(_) => None,
         }
     }
 }

@@ -19,6 +19,8 @@ pub enum Kind {
     Damaged(Seal),
     /// A note that the cluster had removed these offsets before they were copied.
     Removed,
+    /// A note that the objects of this generation of an earlier branch have these offsets.
+    Inherited(u32),
 }
 
 /// Binds a name to exactly one content: the checksum covers the head, which contains the checksums
@@ -50,6 +52,10 @@ impl Name {
         let kind = match ending {
             "records" => Kind::Records(seal()?),
             "damaged" => Kind::Damaged(seal()?),
+            "inherited" => {
+                let source = fields.next()?.parse().ok();
+                Kind::Inherited(source.filter(|source| *source < generation)?)
+            }
             _ => Kind::Removed,
         };
         let name = Name {
@@ -76,6 +82,23 @@ impl Name {
         }
     }
 
+    /// For a note of inheritance, returns the generation that has the objects.
+    pub fn source(&self) -> Option<u32> {
+        match self.kind {
+            Kind::Inherited(source) => Some(source),
+            _ => None,
+        }
+    }
+
+    /// Returns whether this is a note of inheritance that refers to `other`, which is an object or
+    /// the note of its damage.
+    pub fn inherits(&self, other: &Name) -> bool {
+        self.source() == Some(other.generation)
+            && matches!(other.kind, Kind::Records(_) | Kind::Damaged(_))
+            && other.offsets.start < self.offsets.end
+            && self.offsets.start < other.offsets.end
+    }
+
     /// Returns a key that sorts after all names ending at or before `end`, and before all names
     /// that extend further.
     pub fn behind(generation: u32, end: i64) -> String {
@@ -91,6 +114,7 @@ impl fmt::Display for Name {
             Kind::Records(seal) => (seal, "records"),
             Kind::Damaged(seal) => (seal, "damaged"),
             Kind::Removed => return out.write_str(".removed"),
+            Kind::Inherited(source) => return write!(out, "-{source}.inherited"),
         };
         write!(
             out,

@@ -69,9 +69,12 @@ impl Leader<'_> {
             let objects = names.iter().cloned().filter_map(ObjectName::new);
             let objects = Vec::from_iter(objects.filter(|it| !is_marked(it)));
             let newest = names.last().map_or(0, |name| name.generation);
+            // Backups inherit only tiered records, so the tier has been truncated since this note.
+            let has_inherited_more = names.iter().any(|name| name.source().is_some());
             if newest > root.generation {
                 root.generation = newest;
-            } else if self.may_be_truncated(&objects, from).await?
+            } else if has_inherited_more
+                || self.may_be_truncated(&objects, from).await?
                 || self.was_compacted(&objects, root, from).await?
             {
                 root.generation += 1;

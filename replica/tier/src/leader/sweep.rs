@@ -81,7 +81,7 @@ impl Leader<'_> {
             let mut lost = lacks.iter().map(|lack| &lack.offsets).chain(&sweep.gaps);
             let is_listed = match name.kind {
                 Kind::Records(seal) | Kind::Damaged(seal) => listed.contains(&seal.checksum),
-                Kind::Removed => false,
+                Kind::Removed | Kind::Inherited(_) => false,
             };
             // Another copy of a lost object may be the only one left.
             !is_listed && !lost.any(|offsets| overlap(offsets, &name.offsets))
@@ -157,7 +157,8 @@ fn classify(root: &Root, name: Name, is_backed_up: bool) -> Option<Garbage> {
     if !is_backed_up {
         return Some(Garbage::Unused(name));
     }
-    let is_passed = name.kind != Kind::Removed && name.offsets.end <= root.end;
+    let is_sealed = matches!(name.kind, Kind::Records(_) | Kind::Damaged(_));
+    let is_passed = is_sealed && name.offsets.end <= root.end;
     let garbage = is_passed.then(|| unlisted(root, name));
     garbage.filter(|garbage| matches!(garbage, Garbage::Duplicate(_)))
 }
