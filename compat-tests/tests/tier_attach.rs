@@ -26,25 +26,33 @@ fn value(number: i64) -> String {
 struct Site {
     broker: Broker,
     archive: PathBuf,
+    /// The topics without backups.
+    excluded: &'static str,
     _data: TempDir,
 }
 
 impl Site {
-    fn start(archive: &Path) -> Result<Site> {
+    fn start(archive: &Path, excluded: &'static str) -> Result<Site> {
         let data = tempfile::tempdir()?;
         let settings = with_tier(Settings::new(data.path())?, archive.display())
             .with("ottla.archive.interval.ms", 300)
+            .with("ottla.archive.topics.exclude", excluded)
             .with("offsets.topic.num.partitions", 1);
         Ok(Site {
             broker: Broker::start(settings)?,
             archive: archive.to_owned(),
+            excluded,
             _data: data,
         })
     }
 
     /// Starts the first broker, with the tiered topic `t`.
     fn first(archive: &TempDir) -> Result<Site> {
-        let site = Site::start(archive.path())?;
+        Site::first_excluding(archive, "none")
+    }
+
+    fn first_excluding(archive: &TempDir, excluded: &'static str) -> Result<Site> {
+        let site = Site::start(archive.path(), excluded)?;
         client::create_topic(site.broker.bootstrap(), "t", 1, TIERED)?;
         Ok(site)
     }
@@ -52,7 +60,7 @@ impl Site {
     /// Kills the broker, deletes its disk, and starts another one.
     fn lose(self) -> Result<Site> {
         self.broker.kill()?;
-        Site::start(&self.archive)
+        Site::start(&self.archive, self.excluded)
     }
 
     fn run(&self, arguments: &str) -> Result<String> {
@@ -67,6 +75,14 @@ impl Site {
         let output = ottla(self.broker.bootstrap(), arguments)?;
         let said = output.all();
         ensure!(!output.status.success() && said.contains(why), "{said}");
+        Ok(())
+    }
+
+    fn plans(&self, options: &str, note: &str) -> Result<()> {
+        let arguments = format!("backup restore --dry-run {options}");
+        let output = ottla(self.broker.bootstrap(), &arguments)?;
+        let said = output.all();
+        ensure!(output.status.success() && said.contains(note), "{said}");
         Ok(())
     }
 
@@ -207,4 +223,119 @@ fn a_missing_object_fails_the_restore_instead_of_its_readers() -> Result<()> {
     }
     site.run("backup take-over")?;
     site.refuses("backup restore --attach", "are missing from the archive")
+}
+
+#[test]
+fn a_tier_without_backups_is_attached_unless_it_has_later_records() -> Result<()> {
+    let archive = tempfile::tempdir()?;
+    let site = Site::first_excluding(&archive, "t|scratch")?;
+    site.run("topic create scratch other -p 1")?;
+    site.transact(0..400)?.abort_transaction(TIMEOUT)?;
+    site.transact(400..800)?.commit_transaction(TIMEOUT)?;
+    site.wait_for_backup()?;
+    let time = client::time_between();
+    site.produce(800..2000)?;
+    site.releases(2002)?;
+    site.wait_for_backup()?;
+
+    let site = site.lose()?;
+    site.run("backup take-over")?;
+    site.plans(&format!("--attach --at {time}"), "\"t\" is copied")?;
+    let absent = "\"scratch\" is not in the archive";
+    site.plans("--attach", absent)?;
+    site.refuses("backup restore --topics other|scratch", absent)?;
+    ensure!(site.attach("")? > 4);
+    site.has(400..2000)?;
+    site.produce(2000..2500)?;
+    site.releases(2502)?;
+    site.wait_for_backup()?;
+
+    let site = site.lose()?;
+    site.run("backup take-over")?;
+    ensure!(site.attach("")? > 4);
+    site.has(400..2500)
+}
+
+#[test]
+fn an_interrupted_attach_is_resumed_with_and_without_backups() -> Result<()> {
+    for excluded in ["none", "t"] {
+        let archive = tempfile::tempdir()?;
+        let site = Site::first_excluding(&archive, excluded)?;
+        site.run("topic create u -p 1")?;
+        site.produce(0..2000)?;
+        site.releases(2000)?;
+        for value in ["first", "needle", "last"] {
+            site.run(&format!("produce u {value}"))?;
+            site.wait_for_backup()?;
+        }
+        let site = site.lose()?;
+        site.run("backup take-over")?;
+        // The restore finds this damage only after it has created the topics.
+        let mut sound = Vec::new();
+        for object in files(archive.path(), "records") {
+            let mut bytes = std::fs::read(&object)?;
+            if let Some(at) = bytes.windows(6).position(|it| it == b"needle") {
+                sound.push((object.clone(), bytes.clone()));
+                bytes[at] ^= 1;
+                std::fs::write(object, bytes)?;
+            }
+        }
+        site.refuses("backup restore --attach", "not finished")?;
+        for (object, bytes) in sound {
+            std::fs::write(object, bytes)?;
+        }
+        let site = Site {
+            broker: Broker::start(site.broker.kill()?)?,
+            ..site
+        };
+        eventually(|| site.plans("--attach", "resume"))?;
+        ensure!(site.attach("")? > 4);
+        site.produce(2000..2100)?;
+        site.has(0..2100)?;
+        ensure!(client::read_all(site.broker.bootstrap(), "u", 0)?.len() == 3);
+    }
+    Ok(())
+}
+
+#[test]
+fn a_tier_with_a_damaged_index_is_copied() -> Result<()> {
+    let archive = tempfile::tempdir()?;
+    let site = Site::first(&archive)?;
+    site.produce(0..2000)?;
+    site.releases(2000)?;
+    site.wait_for_backup()?;
+    let site = site.lose()?;
+    for root in files(archive.path(), "root") {
+        let mut bytes = std::fs::read(&root)?;
+        bytes[0] ^= 1;
+        std::fs::write(root, bytes)?;
+    }
+    site.run("backup take-over")?;
+    site.plans("--attach", "the index of its tier is damaged")?;
+    ensure!(site.attach("")? == 0);
+    site.releases(2000)?;
+    site.has(0..2000)
+}
+
+#[test]
+fn the_newer_index_of_another_cluster_gives_none_of_its_own_records() -> Result<()> {
+    let archive = tempfile::tempdir()?;
+    let site = Site::first(&archive)?;
+    site.produce(0..1000)?;
+    site.releases(1000)?;
+    let halfway = client::time_between();
+    site.produce(1000..2000)?;
+    site.releases(2000)?;
+    site.wait_for_backup()?;
+
+    let rival = site.lose()?;
+    rival.run("backup take-over")?;
+    rival.attach(&format!("--at {halfway}"))?;
+    rival.produce(7000..8500)?;
+    rival.releases(2500)?;
+
+    let site = rival.lose()?;
+    site.run("backup take-over")?;
+    site.attach("--branch 0")?;
+    site.has(0..2000)
 }

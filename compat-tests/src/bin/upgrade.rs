@@ -1,8 +1,8 @@
 //! `upgrade FIRST LEVEL_0 LEVEL_1`: runs the releases of feature levels 0 and 1 together with the
 //! built binary. Three brokers are upgraded one by one under load, and no send may fail; voters of
-//! mixed versions bootstrap a cluster; and a single broker is upgraded and rolled back. The first
-//! release has no clustering, so it is upgraded as a single broker. `scripts/upgrade-test` provides
-//! the binaries of the releases, and `-` leaves one out.
+//! mixed versions bootstrap a cluster; and a single broker is upgraded and rolled back, also with
+//! an archive and a tier. The first release has no clustering, so it is upgraded as a single
+//! broker. `scripts/upgrade-test` provides the binaries of the releases, and `-` leaves one out.
 
 use ottla_testkit::wait::until_true;
 use std::path::{Path, PathBuf};
@@ -13,6 +13,7 @@ use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::cluster::Cluster;
 use ottla_compat_tests::numbers::{self, PARTITIONS, TOPIC};
 use ottla_compat_tests::rust_client::{self as client, Producer};
+use ottla_compat_tests::tier::{releases, with_tier};
 use ottla_compat_tests::upgrade::{
     NEWEST_LEVEL, check_file_levels, expect_refusal, expect_status, ottla, ottla_ok,
 };
@@ -58,6 +59,7 @@ fn main() -> Result<()> {
         rolling_upgrade(&old).context("the rolling upgrade")?;
         mixed_founders(&old).context("a cluster of mixed founders")?;
         single_broker(&old).context("a single broker")?;
+        archive_and_tier(&old).context("an archive and a tier")?;
     }
     Ok(())
 }
@@ -280,6 +282,63 @@ fn single_broker(old: &Release) -> Result<()> {
     settings.binary = None;
     expect_status(Broker::start(settings)?.bootstrap(), NEWEST_LEVEL, &[READY])?;
     println!("a single broker goes back and forth until it is finalised");
+    Ok(())
+}
+
+/// Each binary continues the archive of the one before, and from level 1 on its tier.
+fn archive_and_tier(old: &Release) -> Result<()> {
+    let (folder, archive) = (tempfile::tempdir()?, tempfile::tempdir()?);
+    let url = archive.path().display();
+    let has_tier = old.level > 0;
+    let settings = Settings::new(folder.path())?.with("ottla.archive.interval.ms", 500);
+    let mut settings = match has_tier {
+        true => with_tier(settings, &url),
+        false => settings.with("ottla.archive.url", &url),
+    };
+    let owner = archive.path().join("owner");
+    let mut values = Vec::new();
+    for (round, binary) in [Some(old), None, Some(old), None].into_iter().enumerate() {
+        settings.binary = binary.map(|old| old.binary.clone());
+        let broker = Broker::start(settings.clone())?;
+        let bootstrap = broker.bootstrap();
+        if round == 0 {
+            let tiered = [
+                ("remote.storage.enable", "true"),
+                ("local.retention.ms", "100"),
+            ];
+            let configs: &[_] = if has_tier { &tiered } else { &[] };
+            client::create_topic(bootstrap, "t", 1, configs)?;
+        }
+        ensure!(!owner.exists(), "ownership has begun below level 2");
+        if round == 3 {
+            succeeds(bootstrap, "cluster upgrade --finalize")?;
+            until_true("the archive has an owner", || Ok(owner.exists()))?;
+        }
+        values.push(format!("round-{round}").into_bytes());
+        ottla_ok(bootstrap, &format!("produce t round-{round}"))?;
+        if has_tier {
+            releases(&settings, "t-0", values.len() as i64)?;
+        }
+        let (copy, time) = (format!("copy-{round}"), client::time_between());
+        let mut topics = vec!["t"];
+        let restore = format!("backup restore {url} --rename t={copy} --no-groups --at {time}");
+        if binary.is_none() {
+            succeeds(bootstrap, &restore)?;
+            topics.push(&copy);
+        }
+        for topic in topics {
+            let records = client::read_all(bootstrap, topic, 0)?;
+            let found = records.iter().filter_map(|record| record.value.as_ref());
+            ensure!(found.eq(&values), "{topic}: {records:?}");
+        }
+        if round == 3 {
+            let said = ottla_ok(bootstrap, "backup take-over")?;
+            ensure!(said.contains("already owns the archive"), "{said}");
+            ottla_ok(bootstrap, &format!("backup verify {url}"))?;
+        }
+        broker.stop()?;
+    }
+    println!("the archive and the tier are continued, and get an owner");
     Ok(())
 }
 

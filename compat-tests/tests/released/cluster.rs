@@ -12,8 +12,10 @@ use ottla_compat_tests::upgrade::{
     NEWEST_LEVEL, check_file_levels, expect_refusal, expect_status, ottla_ok,
 };
 use ottla_testkit::require;
+use ottla_testkit::wait::{eventually, until_true};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use super::{python_bytes, python_headers, released, sha256, time, unpack};
 
@@ -106,12 +108,73 @@ fn a_cluster_of_2d29d3fe_is_served_and_is_finalised_only_with_all_its_nodes() ->
     serve_and_finalize("2d29d3fe", 1)
 }
 
-fn serve_and_finalize(commit: &str, level: i64) -> Result<()> {
+#[test]
+fn an_archive_of_46b5426_is_continued_and_gets_an_owner_by_itself() -> Result<()> {
+    require!(XZ);
+    continue_archive("46b5426")
+}
+
+#[test]
+fn an_archive_of_2d29d3fe_is_continued_and_gets_an_owner_by_itself() -> Result<()> {
+    require!(XZ);
+    continue_archive("2d29d3fe")
+}
+
+/// `scripts/upgrade-test` does the same with a tier, which the samples lack.
+fn continue_archive(commit: &str) -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::planned(folder.path(), 3)?;
-    unpack(commit, "cluster", folder.path())?;
+    let archive = folder.path().join("archive");
+    let url = archive.display().to_string();
+    let keys = [
+        ("ottla.archive.url", url.as_str()),
+        ("ottla.archive.interval.ms", "500"),
+    ];
+    let cluster = start(commit, folder.path(), &keys)?;
+    let bootstrap = cluster.bootstrap.as_str();
+    let write_and_restore = |name: &str| -> Result<()> {
+        ottla_ok(bootstrap, &format!("produce orders {name}"))?;
+        let time = client::time_between();
+        let restore =
+            format!("backup restore {url} --rename orders={name} --no-groups --at {time}");
+        eventually(|| ottla_ok(bootstrap, &restore)).with_context(|| cluster.log_tails())?;
+        for partition in 0..3 {
+            let end = |topic: &str| client::watermarks(bootstrap, topic, partition).map(|it| it.1);
+            ensure!(end(name)? == end("orders")?, "{name}-{partition}");
+        }
+        Ok(())
+    };
+    write_and_restore("before")?;
+    let owner = archive.join("owner");
+    ensure!(!owner.exists(), "ownership has begun below level 2");
+    eventually(|| ottla_ok(bootstrap, "cluster upgrade --finalize"))?;
+    until_true("the archive has an owner", || Ok(owner.exists()))?;
+    write_and_restore("after")?;
+    let taken = rows(bootstrap, "backup take-over")?;
+    ensure!(
+        taken[0]["taken_over"] == false && taken[0]["branch"] == 0,
+        "{taken:?}"
+    );
+
+    ottla_ok(bootstrap, &format!("backup verify {url}"))?;
+    let manifest = std::fs::read_to_string(released(commit).join("cluster.json"))?;
+    let manifest: Value = serde_json::from_str(&manifest)?;
+    for (what, expected) in manifest["seen"].as_object().context("seen")? {
+        if let Some(cut) = what.strip_prefix("state at ") {
+            let found = state(bootstrap, &format!("--at {cut} --archive {url}"))?;
+            ensure!(found == *expected, "archived {what}: {found}");
+        }
+    }
+    Ok(())
+}
+
+fn start(commit: &str, folder: &Path, keys: &[(&str, &str)]) -> Result<Cluster> {
+    let mut cluster = Cluster::planned(folder, 3)?;
+    unpack(commit, "cluster", folder)?;
     for node in 1..=3 {
         let settings = cluster.settings(node).clone();
+        let settings = keys
+            .iter()
+            .fold(settings, |all, (key, value)| all.with(key, value));
         *cluster.settings_mut(node) = settings
             .with("authorizer.class.name", AUTHORIZER)
             .with("super.users", "User:ANONYMOUS")
@@ -121,6 +184,12 @@ fn serve_and_finalize(commit: &str, level: i64) -> Result<()> {
     cluster.wait_until_ready()?;
     cluster.wait_until_whole("orders")?;
     cluster.wait_until_whole("accounts")?;
+    Ok(cluster)
+}
+
+fn serve_and_finalize(commit: &str, level: i64) -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = start(commit, folder.path(), &[])?;
     let bootstrap = cluster.bootstrap.clone();
 
     let manifest = std::fs::read_to_string(released(commit).join("cluster.json"))?;
