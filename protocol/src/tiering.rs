@@ -117,4 +117,6 @@ pub struct Repaired {
 pub struct LostRange {
     pub offsets: Range<i64>,
     pub generation: u32,
+    /// The leader epoch of the last offset, if the log knows it.
+    pub last_epoch: Option<LeaderEpoch>,
 }

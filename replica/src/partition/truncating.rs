@@ -37,6 +37,11 @@ impl Partition {
         awaits.unwrap_or(false)
     }
 
+    /// Returns the last truncation of a failback.
+    pub fn truncation(&self) -> Result<Option<LogTruncation>, PartitionError> {
+        self.with_lock_timeout(|inner, _| Ok(inner.state.insync.assignment().truncation))
+    }
+
     /// Blocks on the disk if the truncation is due. A log that cannot be truncated goes offline
     /// until the next start, because it must not serve the removed records.
     pub(super) fn apply_truncation(

@@ -8,6 +8,7 @@
 mod copy;
 mod expire;
 mod generation;
+mod lineage;
 mod mend;
 mod merge;
 mod outcomes;
@@ -34,6 +35,7 @@ use crate::garbage::{Garbage, Trash};
 use crate::index::{self, Page, PageRef, Root};
 use crate::{PartitionId, Tier, TierError};
 
+pub(crate) use mend::Attempts;
 pub(crate) use sweep::Sweep;
 
 /// The minimum time for which the readers of the previous index can still use its objects.
@@ -146,6 +148,7 @@ impl<'a> Leader<'a> {
             complete_from: start,
             ..Root::default()
         };
+        self.note_fork(0).await?;
         let garbage = Vec::new();
         self.save(Edit { root, garbage }).await
     }
@@ -161,6 +164,9 @@ impl<'a> Leader<'a> {
     async fn edit(&mut self) -> Result<Edit, TierError> {
         self.check_mark().await?;
         let mut root = Root::clone(&*self.tier.root(self.of, &self.state).await?);
+        if !self.generations()?.contains(&root.generation) {
+            self.note_fork(root.end).await?;
+        }
         self.enter_branch(&mut root)?;
         Ok(Edit {
             root,

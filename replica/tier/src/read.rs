@@ -23,6 +23,8 @@ use crate::{PartitionId, Tier, TierError};
 /// The number of chunks that are loaded ahead of a sequential reader. It exceeds the default number
 /// of reader threads, so that they stay busy while the reader waits for one slow download.
 const AHEAD_CHUNKS: usize = 20;
+/// Encoded append times that are larger than this have spans.
+const UNTIMED_BYTES_MAX: usize = 256;
 
 /// Wakes a thread that blocks in [`Tier::block_on`]. The thread may be a simulated one.
 #[derive(Default)]
@@ -43,6 +45,17 @@ pub fn detached(mut read: PartitionRead) -> PartitionRead {
         }
     }
     read
+}
+
+/// Whether a piece stands for lost offsets that an operator has skipped. It has no append times,
+/// and a compaction bound at its own end.
+fn is_skipped(layout: &PieceLayout) -> bool {
+    let bytes = layout.append_metadata.as_deref();
+    let bytes = bytes.filter(|bytes| bytes.len() <= UNTIMED_BYTES_MAX);
+    bytes.and_then(AppendTimeMetadata::decode).is_some_and(|it| {
+        let end = Offset(layout.offsets.end);
+        it.spans.is_empty() && it.compaction.below == end && it.compaction.cut == end
+    })
 }
 
 /// The batches that one read has collected.
@@ -246,12 +259,23 @@ impl Tier {
         of: PartitionId,
         entry: &Entry,
         from: &ReadFrom,
-        upper: i64,
+        mut upper: i64,
         collected: &mut Collected,
         waker: &Waker,
     ) -> Polled<()> {
         let start = collected.read.next_offset.0;
         let head = ready!(self.poll_head(of, entry, waker))?;
+        // A consumer sees the gap in the offsets, but a state would just have other values.
+        if from.isolation == Isolation::State
+            && let Some(piece) = (head.iter()).find(|it| it.offsets.end > start && is_skipped(it))
+        {
+            let (first, last) = (piece.offsets.start, piece.offsets.end - 1);
+            if first <= start {
+                let text = format!("offsets {first} to {last} are lost, and a repair skipped them");
+                return Poll::Ready(Err(TierError::Damaged(text.into())));
+            }
+            upper = upper.min(first);
+        }
         for chunk in self.chunks(&head).filter(|chunk| chunk.end() > start) {
             let (bytes, is_sequential) = match self.poll_chunk(of, entry, &chunk, waker) {
                 Poll::Ready(Ok(found)) => found,

@@ -8,7 +8,7 @@ use std::time::Instant;
 use ottla_protocol::tiering::{RepairReply, RepairRequest, Repaired};
 use parking_lot::Mutex;
 
-use crate::leader::Leader;
+use crate::leader::{Attempts, Leader};
 use crate::{PartitionId, Tier, TierError};
 
 /// The interval of the attempts to mend known damage, in rounds.
@@ -23,7 +23,7 @@ pub(crate) struct Mending {
     /// Whether the last sweep has found a lost object or a gap.
     pub(crate) has_loss: bool,
     next: Option<Instant>,
-    tried: Option<u64>,
+    attempts: Attempts,
 }
 
 impl Tier {
@@ -83,7 +83,13 @@ impl Tier {
             return Ok(false);
         }
         mending.next = Some(now + self.config().tier.task_interval * MEND_ROUNDS);
-        let mut done = Box::pin(leader.mend(request.as_ref(), &mut mending.tried)).await?;
+        let read_to = mending.attempts.read_to();
+        let result = Box::pin(leader.mend(request.as_ref(), &mut mending.attempts)).await;
+        // A rebuild that gets further goes on in the next round, before a commit outdates its work.
+        if result.is_err() && mending.attempts.read_to() > read_to {
+            mending.next = None;
+        }
+        let mut done = result?;
         if let Some(request) = &request {
             self.end_repair(request, RepairReply::Done(done));
             return Ok(true);

@@ -248,7 +248,7 @@ fn mend_tiers(
                 of: live.of(),
                 generation: lost.generation,
                 offsets: lost.offsets.clone(),
-                leader_epoch: None,
+                leader_epoch: lost.last_epoch.map(|epoch| epoch.0),
             };
             sources.fill(&lack, Some((&mut *cluster, &live)), report)?;
         }

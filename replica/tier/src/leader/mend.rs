@@ -14,12 +14,29 @@ use ottla_storage::archive::{IndexName, Name, Piece, batches, checksum, folder};
 use ottla_storage::log::EpochHistory;
 
 use super::copy::{Builder, unlisted};
+use super::lineage::Lineage;
+use super::rebuild::Scan;
 use super::sweep::gaps;
 use super::{Edit, Leader};
 use crate::TierError;
 use crate::cache::Value;
 use crate::index::{Entry, ObjectName, Root, after};
 use crate::loader::Wanted;
+
+/// What earlier attempts have found out. A rebuild reads the whole tier, so it is not repeated.
+#[derive(Default)]
+pub(crate) struct Attempts {
+    /// Identifies the objects that did not fill the gaps.
+    tried: Option<u64>,
+    /// The progress of a rebuild that has failed.
+    scan: Option<Scan>,
+}
+
+impl Attempts {
+    pub(crate) fn read_to(&self) -> Option<i64> {
+        self.scan.as_ref().map(|scan| scan.next)
+    }
+}
 
 /// What the store has of a tier now. No cache is used for it.
 #[derive(Default)]
@@ -92,14 +109,11 @@ fn trim(pieces: &mut Vec<Piece>, offsets: &Range<i64>) {
     pieces.iter_mut().for_each(|piece| piece.trim(offsets));
 }
 
-/// Returns the first offset whose batch is from another leader epoch than the log's.
-fn first_foreign_offset(pieces: &[Piece], epochs: &EpochHistory) -> Option<i64> {
-    let mut all = pieces.iter().flat_map(|piece| batches(&piece.batches));
-    let foreign = all.find(|batch| {
-        let own = epochs.epoch_of(batch.last_offset());
-        own.is_some_and(|own| own != batch.header().leader_epoch)
-    });
-    foreign.map(|batch| batch.base_offset().0)
+/// Whether two objects have the same batches, as far as both reach.
+fn agree(one: &[Piece], other: &[Piece]) -> bool {
+    let one = one.iter().flat_map(|piece| batches(&piece.batches));
+    let other = other.iter().flat_map(|piece| batches(&piece.batches));
+    one.zip(other).all(|(a, b)| a.bytes() == b.bytes())
 }
 
 pub(super) fn size_bytes(pieces: &[Piece]) -> u64 {
@@ -108,13 +122,12 @@ pub(super) fn size_bytes(pieces: &[Piece]) -> u64 {
 
 impl Leader<'_> {
     /// Mends what can be mended. Only with a request does the result list all lost offsets.
-    ///
-    /// A rebuild reads the whole tier, so `tried` remembers the objects that did not fill the gaps.
     pub(crate) async fn mend(
         &mut self,
         request: Option<&RepairRequest>,
-        tried: &mut Option<u64>,
+        attempts: &mut Attempts,
     ) -> Result<Repaired, TierError> {
+        let Attempts { tried, scan } = attempts;
         let mut done = Repaired::default();
         if self.state.index.root.is_none() || self.tiered_offsets().is_empty() {
             return Ok(done);
@@ -122,7 +135,7 @@ impl Leader<'_> {
         self.check_mark().await?;
         let mut survey = self.survey().await?;
         if !survey.is_whole {
-            self.rebuild(survey, None).await?;
+            self.rebuild(survey, None, scan).await?;
             done.is_index_rebuilt = true;
             survey = self.survey().await?;
             *tried = survey.checksum_of_gaps(self.released_offsets());
@@ -140,7 +153,7 @@ impl Leader<'_> {
         let in_gaps = survey.checksum_of_gaps(self.released_offsets());
         if skip.is_some() || in_gaps.is_some() && in_gaps != *tried {
             done.is_index_rebuilt |= skip.is_none();
-            done.skipped = self.rebuild(survey, skip).await?;
+            done.skipped = self.rebuild(survey, skip, scan).await?;
             survey = self.survey().await?;
             *tried = survey.checksum_of_gaps(self.released_offsets());
             let entries = &survey.entries;
@@ -158,12 +171,18 @@ impl Leader<'_> {
         }
         let generation = survey.root.as_ref().map_or(0, |root| root.generation);
         for offsets in survey.gaps(self.released_offsets()) {
-            done.lost.push(LostRange {
-                offsets,
-                generation,
-            });
+            done.lost.push(self.lost(offsets, generation)?);
         }
         Ok(done)
+    }
+
+    fn lost(&self, offsets: Range<i64>, generation: u32) -> Result<LostRange, TierError> {
+        let epochs = self.partition.leader_epochs()?;
+        Ok(LostRange {
+            last_epoch: epochs.epoch_of(Offset(offsets.end - 1)),
+            offsets,
+            generation,
+        })
     }
 
     /// Returns the offsets that the tier must have.
@@ -249,10 +268,7 @@ impl Leader<'_> {
             if self.repair(entry.offsets()).await? || self.replace(entry, &mut candidates).await? {
                 done.replaced.push(offsets);
             } else {
-                done.lost.push(LostRange {
-                    offsets,
-                    generation: entry.name.name.generation,
-                });
+                done.lost.push(self.lost(offsets, entry.name.name.generation)?);
             }
         }
         Ok(())
@@ -265,12 +281,12 @@ impl Leader<'_> {
         lost: &Entry,
         candidates: &mut Candidates,
     ) -> Result<bool, TierError> {
-        let epochs = self.partition.leader_epochs()?;
+        let lineage = self.lineage().await?;
         let mut pieces = Vec::new();
         let mut next = lost.from;
         while next < lost.end() {
             let objects = candidates.at(next);
-            let found = self.first_fit(objects, next..lost.end(), &epochs).await?;
+            let found = self.first_fit(&objects, next..lost.end(), &lineage).await?;
             let Some((_, found, end)) = found else {
                 return Ok(false);
             };
@@ -303,19 +319,38 @@ impl Leader<'_> {
     /// those records and the offset up to which it has them.
     pub(super) async fn first_fit(
         &self,
-        objects: Vec<ObjectName>,
+        objects: &[ObjectName],
         offsets: Range<i64>,
-        epochs: &EpochHistory,
+        lineage: &Lineage,
     ) -> Result<Option<(ObjectName, Vec<Piece>, i64)>, TierError> {
         for object in objects {
-            let Some(mut pieces) = self.intact(&object, offsets.clone()).await? else {
+            let generation = object.name.generation;
+            let end = object.name.offsets.end.min(offsets.end);
+            let end = end.min(lineage.end_of(generation));
+            if end <= offsets.start {
+                continue;
+            }
+            let Some(mut pieces) = self.intact(object, offsets.start..end).await? else {
                 continue;
             };
-            let end = object.name.offsets.end.min(offsets.end);
-            let end = first_foreign_offset(&pieces, epochs).unwrap_or(end);
-            if end > offsets.start {
-                trim(&mut pieces, &(offsets.start..end));
-                return Ok(Some((object, pieces, end)));
+            let end = lineage.first_foreign_offset(&pieces).unwrap_or(end);
+            if end <= offsets.start {
+                continue;
+            }
+            trim(&mut pieces, &(offsets.start..end));
+            // If two clusters have written the same offsets, nothing tells which object is whose.
+            let mut is_disputed = false;
+            for other in objects {
+                if lineage.is_shared(generation)
+                    && other != object
+                    && other.name.generation == generation
+                    && let Some(theirs) = self.intact(other, offsets.start..end).await?
+                {
+                    is_disputed |= !agree(&pieces, &theirs);
+                }
+            }
+            if !is_disputed {
+                return Ok(Some((object.clone(), pieces, end)));
             }
         }
         Ok(None)

@@ -13,18 +13,18 @@ use ottla_storage::archive::{Piece, batches};
 use ottla_storage::log::{
     AppendTimeMetadata, EpochHistory, Marker, WindowBound, ended_transaction,
 };
-use ottla_store::owner::{self, Branch};
-use ottla_store::{MarkerKind, StoreError};
+use ottla_store::owner::Branch;
 
 use super::copy::unlisted;
+use super::lineage::Lineage;
 use super::mend::{Candidates, Survey, overlap};
 use super::{Edit, Leader};
 use crate::TierError;
 use crate::garbage::Garbage;
-use crate::index::{Entry, Open, Root, after};
+use crate::index::{Entry, ObjectName, Open, Root, after};
 
 /// The transactions of the records that have been read.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Transactions {
     open: BTreeMap<i64, Open>,
     /// As in [`Entry::aborted`].
@@ -79,11 +79,38 @@ fn listed_outcome(old: &[Entry], id: i64, open: &Open) -> Option<bool> {
 }
 
 /// An object that the old index does not list.
+#[derive(Clone)]
 struct Found {
     entry: Entry,
     /// The entry is used up to this offset.
     end: i64,
     must_copy: bool,
+}
+
+/// What a rebuild must have in common with a failed one to continue it.
+#[derive(Clone, Default, PartialEq, Eq)]
+struct Basis {
+    version: u64,
+    start: i64,
+    branch: Branch,
+    /// The number of entries that can be read.
+    listed: usize,
+    skip: Range<i64>,
+}
+
+/// What a rebuild has read so far. A step changes it only after its last request has succeeded.
+#[derive(Clone, Default)]
+pub(super) struct Scan {
+    basis: Basis,
+    pub(super) next: i64,
+    /// The generation of the new root is at least this.
+    generation: u32,
+    transactions: Transactions,
+    found: Vec<Found>,
+    skipped: Vec<Range<i64>>,
+    /// The first offsets of the old entries that are skipped.
+    given_up: BTreeSet<i64>,
+    youngest_ms: i64,
 }
 
 /// Gives the found objects their aborted transactions, and drops those with undecided ones.
@@ -106,10 +133,12 @@ fn apply(transactions: &mut Transactions, found: &mut Vec<Found>) {
 
 impl Leader<'_> {
     /// Commits a new index. The lost offsets that lie within `skip` are given up, and returned.
+    /// After a failure, `progress` lets the next attempt continue.
     pub(super) async fn rebuild(
         &mut self,
         survey: Survey,
         skip: Option<Range<i64>>,
+        progress: &mut Option<Scan>,
     ) -> Result<Vec<Range<i64>>, TierError> {
         let Survey {
             root,
@@ -117,82 +146,43 @@ impl Leader<'_> {
             mut objects,
             ..
         } = survey;
-        let branch = self.tier.standing().branch();
-        let branch = branch.ok_or_else(|| TierError::superseded("this cluster may not write"))?;
-        let branches = self.with_ancestors(branch).await?;
-        objects.retain(|it| branches.contains(&Branch::of_generation(it.name.generation)));
+        let lineage = self.lineage().await?;
+        if !lineage.has_note {
+            self.note_fork(self.state.index.end.0).await?;
+        }
+        objects.retain(|it| it.name.offsets.start < lineage.end_of(it.name.generation));
         let newest = objects.iter().map(|it| it.name.generation).max();
         let has_root = root.is_some();
-        let mut edit = self.empty_index(root, newest.unwrap_or(0), branch);
+        let mut edit = self.empty_index(root, newest.unwrap_or(0), lineage.branch);
         let released = self.released_offsets();
-        let epochs = self.partition.leader_epochs()?;
-        let skip = skip.unwrap_or_default();
-        let is_skipped = |lost: &Range<i64>| skip.start <= lost.start && lost.end <= skip.end;
+        let basis = Basis {
+            version: self.state.index.version,
+            start: released.start,
+            branch: lineage.branch,
+            listed: old.len(),
+            skip: skip.unwrap_or_default(),
+        };
+        let earlier = progress.take().filter(|scan| scan.basis == basis);
+        let scan = progress.insert(earlier.unwrap_or_else(|| Scan {
+            basis,
+            next: released.start,
+            ..Scan::default()
+        }));
+        edit.root.generation = edit.root.generation.max(scan.generation);
         let mut candidates = Candidates::new(objects);
-        let mut transactions = Transactions::default();
-        let mut found = Vec::new();
-        let mut skipped = Vec::new();
-        let mut given_up = BTreeSet::new();
-        let mut youngest_ms = 0;
-        let mut next = released.start;
-        while next < released.end {
+        while scan.next < released.end {
             self.refresh()?;
-            let listed = after(&old, next).first();
-            let mut limit = listed.map_or(i64::MAX, |entry| entry.from);
-            if let Some(entry) = listed.filter(|entry| entry.from <= next) {
-                youngest_ms = entry.youngest_ms;
-                limit = entry.end();
-                if !given_up.contains(&entry.from) {
-                    match self.intact(&entry.name, next..limit).await? {
-                        Some(pieces) => transactions.add(&pieces),
-                        None if is_skipped(&(next..limit)) => {
-                            // Other objects may still have some of its records.
-                            given_up.insert(entry.from);
-                            continue;
-                        }
-                        None => transactions.interrupt(&old, next),
-                    }
-                    next = limit;
-                    continue;
-                }
-            }
-            let limit = limit.min(released.end);
-            let objects = candidates.at(next);
-            let is_only_copy = objects.len() == 1;
-            if let Some((object, pieces, end)) =
-                self.first_fit(objects, next..limit, &epochs).await?
-            {
-                transactions.add(&pieces);
-                let entry = self.entry_of(&object, next, &pieces)?;
-                youngest_ms = entry.youngest_ms;
-                // The deletion of a duplicate may be under way.
-                let may_stay = is_only_copy || end > self.state.index.swept_to.0;
-                let must_copy = end < entry.end() || !may_stay;
-                found.push(Found {
-                    entry,
-                    end,
-                    must_copy,
-                });
-                next = end;
-                continue;
-            }
-            let lost = next..limit.min(candidates.next_start());
-            next = lost.end;
-            if !is_skipped(&lost) {
-                transactions.interrupt(&old, lost.start);
-                continue;
-            }
-            let pieces = vec![self.filler(&lost, &transactions, &old, &epochs, youngest_ms)?];
-            transactions.add(&pieces);
-            let mut entry = self.store_pieces(pieces, &mut edit).await?;
-            entry.youngest_ms = youngest_ms;
-            found.push(Found {
-                entry,
-                end: lost.end,
-                must_copy: false,
-            });
-            skipped.push(lost);
+            self.step(scan, &old, &mut candidates, &lineage, &mut edit)
+                .await?;
         }
+        let Scan {
+            next,
+            mut transactions,
+            mut found,
+            skipped,
+            given_up,
+            ..
+        } = scan.clone();
         for (id, mut open) in std::mem::take(&mut transactions.open) {
             let in_log = self.partition.next_outcome(ProducerId(id), Offset(next))?;
             let is_committed = in_log.or_else(|| listed_outcome(&old, id, &open));
@@ -212,7 +202,10 @@ impl Leader<'_> {
             }
         }
         for one in found {
-            let entry = self.settle(one, &mut edit).await?;
+            let Some(entry) = self.settle(one, &mut edit).await? else {
+                *progress = None;
+                return Err(TierError::superseded("an object has just gone"));
+            };
             edit.root.insert(entry);
         }
         if !has_root {
@@ -223,6 +216,7 @@ impl Leader<'_> {
         // Nothing shows any more that the other objects have no further records.
         edit.root.complete_from = edit.root.complete_from.max(edit.root.end);
         self.save(edit).await?;
+        *progress = None;
         let partition = self.partition;
         tracing::warn!(
             ?partition,
@@ -230,6 +224,101 @@ impl Leader<'_> {
             "rebuilt the index of the tier from its objects"
         );
         Ok(skipped)
+    }
+
+    /// Reads the object that has the next offset, or passes over the offsets that none has.
+    async fn step(
+        &mut self,
+        scan: &mut Scan,
+        old: &[Entry],
+        candidates: &mut Candidates,
+        lineage: &Lineage,
+        edit: &mut Edit,
+    ) -> Result<(), TierError> {
+        let next = scan.next;
+        let skip = scan.basis.skip.clone();
+        let is_skipped = |lost: &Range<i64>| skip.start <= lost.start && lost.end <= skip.end;
+        let listed = after(old, next).first();
+        let mut limit = listed.map_or(i64::MAX, |entry| entry.from);
+        if let Some(entry) = listed.filter(|entry| entry.from <= next) {
+            scan.youngest_ms = entry.youngest_ms;
+            limit = entry.end();
+            if !scan.given_up.contains(&entry.from) {
+                match self.intact(&entry.name, next..limit).await? {
+                    Some(pieces) => scan.transactions.add(&pieces),
+                    None if is_skipped(&(next..limit)) => {
+                        // Other objects may still have some of its records.
+                        scan.given_up.insert(entry.from);
+                        return Ok(());
+                    }
+                    None => scan.transactions.interrupt(old, next),
+                }
+                scan.next = limit;
+                return Ok(());
+            }
+        }
+        let limit = limit.min(self.released_offsets().end);
+        let objects = candidates.at(next);
+        if let Some((object, pieces, end)) = self.first_fit(&objects, next..limit, lineage).await? {
+            let entry = self.entry_of(&object, next, &pieces)?;
+            scan.transactions.add(&pieces);
+            scan.youngest_ms = entry.youngest_ms;
+            // The deletion of a duplicate may be under way.
+            let may_stay = objects.len() == 1 || end > self.state.index.swept_to.0;
+            let must_copy = end < entry.end() || !may_stay;
+            scan.found.push(Found {
+                entry,
+                end,
+                must_copy,
+            });
+            scan.next = end;
+            return Ok(());
+        }
+        if self.has_other_history(&objects, edit.root.generation).await? {
+            edit.root.generation += 1;
+            scan.generation = edit.root.generation;
+        }
+        let lost = next..limit.min(candidates.next_start());
+        if !is_skipped(&lost) {
+            scan.transactions.interrupt(old, next);
+            scan.next = lost.end;
+            return Ok(());
+        }
+        let youngest_ms = scan.youngest_ms;
+        let filler = self.filler(&lost, &scan.transactions, old, &lineage.epochs, youngest_ms)?;
+        let mut entry = self.store_pieces(vec![filler], edit).await?;
+        // The filler has a marker for each open transaction.
+        let open = std::mem::take(&mut scan.transactions.open);
+        for ((id, open), offset) in open.into_iter().zip(lost.clone()) {
+            let is_committed = listed_outcome(old, id, &open) == Some(true);
+            scan.transactions.end(id, &open, Some(is_committed), offset);
+        }
+        entry.youngest_ms = youngest_ms;
+        scan.found.push(Found {
+            entry,
+            end: lost.end,
+            must_copy: false,
+        });
+        scan.next = lost.end;
+        scan.skipped.push(lost);
+        Ok(())
+    }
+
+    /// Whether one of the objects that did not fit is intact and of this generation. The log's own
+    /// generation is then a later one, of which no object is left.
+    async fn has_other_history(
+        &self,
+        unfit: &[ObjectName],
+        generation: u32,
+    ) -> Result<bool, TierError> {
+        for object in unfit {
+            let offsets = object.name.offsets.clone();
+            if object.name.generation == generation && self.intact(object, offsets).await?.is_some()
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Returns the old root without its entries, or a new one.
@@ -247,24 +336,6 @@ impl Leader<'_> {
         let pages = std::mem::take(&mut root.pages).into_iter();
         let garbage = pages.map(|page| Garbage::Index(page.name)).collect();
         Edit { root, garbage }
-    }
-
-    /// Returns the branches whose objects may have this cluster's records.
-    async fn with_ancestors(&self, branch: Branch) -> Result<BTreeSet<Branch>, TierError> {
-        let mut all = BTreeSet::from([branch]);
-        let Some(store) = self.tier.store.as_ref().filter(|_| !branch.is_first()) else {
-            return Ok(all);
-        };
-        let job = (store.store).start_job(|store| owner::read(&store, MarkerKind::Archive));
-        let answer = async move { job.await.map_err(|error: StoreError| error.to_string()) };
-        let what = "read the owner record".to_owned();
-        let record = self.tier.call(what, Box::pin(answer)).result().await?;
-        for claim in record.unwrap_or_default().claims.iter().rev() {
-            if all.contains(&claim.branch) {
-                all.insert(claim.parent);
-            }
-        }
-        Ok(all)
     }
 
     /// Returns what replaces lost offsets. Without its markers, a producer's next marker would
@@ -303,6 +374,7 @@ impl Leader<'_> {
             bytes.extend_from_slice(batch.bytes());
         }
         // With this bound, a restore of an earlier time reports the offsets as missing.
+        // The readers of states know the filler by it too (`read.rs`).
         let compaction = WindowBound {
             below: Offset(lost.end),
             cut: Offset(lost.end),
@@ -319,15 +391,16 @@ impl Leader<'_> {
         })
     }
 
-    /// Returns the entry of a found object, or of a copy of it.
-    async fn settle(&mut self, found: Found, edit: &mut Edit) -> Result<Entry, TierError> {
+    /// Returns the entry of a found object or of a copy of it, or `None` if the object is gone.
+    async fn settle(&mut self, found: Found, edit: &mut Edit) -> Result<Option<Entry>, TierError> {
         let Found { entry, end, .. } = found;
         if !found.must_copy {
-            return Ok(entry);
+            return Ok(Some(entry));
         }
-        let pieces = self.intact(&entry.name, entry.from..end).await?;
-        let pieces = pieces.ok_or_else(|| TierError::superseded("an object has just gone"))?;
-        self.store_copy(&entry, pieces, edit).await
+        match self.intact(&entry.name, entry.from..end).await? {
+            Some(pieces) => self.store_copy(&entry, pieces, edit).await.map(Some),
+            None => Ok(None),
+        }
     }
 
     /// Copies the tier's local records again, which also finds the transactions open at its end.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::At;
@@ -21,6 +21,7 @@ struct Asked {
     request: RepairRequest,
     /// It begins with the first failure. A repair that is running may take any time.
     retries: Option<Backoff>,
+    began: Instant,
 }
 
 pub(super) fn ask(
@@ -38,6 +39,7 @@ pub(super) fn ask(
         },
         live,
         retries: None,
+        began: ottla_platform::now(),
     }));
     let mut ended = Vec::new();
     while !waiting.is_empty() {
@@ -73,6 +75,11 @@ pub(super) fn ask(
 impl Asked {
     /// Prepares another attempt, unless the first failure is older than `timeout`.
     fn retry(&mut self, timeout: Duration, why: String) -> Outcome {
+        // The leader continues a long rebuild, so failures that are far apart do not add up.
+        if ottla_platform::elapsed(self.began) > timeout * 2 {
+            self.retries = None;
+        }
+        self.began = ottla_platform::now();
         let retries = self.retries.get_or_insert_with(|| Backoff::within(timeout));
         if retries.is_expired() {
             let (topic, partition) = &self.live.at;

@@ -2,8 +2,9 @@
 //!
 //! A source may have another history of the partition. Logs that have forked do not meet again, so
 //! the batch after the lost offsets is compared. If one side lacks it, the batch before them and
-//! the leader epochs are compared, and only the source's newest history is used. Records that a
-//! source has compacted are never used, because a tombstone may be gone from them.
+//! the leader epochs are compared. A second archive may have forked among the lost offsets, so it
+//! must then reach their end, in the same leader epoch. Records that a source has compacted are
+//! never used, because a tombstone may be gone from them.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -43,7 +44,7 @@ pub(super) struct Sources<'a> {
 }
 
 enum Source<'a> {
-    Generation(&'a Catalog, Vec<Part>),
+    Generation(&'a Catalog, Vec<Part>, u32),
     Replica(&'a mut Cluster, &'a At, i32),
 }
 
@@ -51,7 +52,7 @@ impl Source<'_> {
     /// Returns the next records that the source has from `offset` on, or none.
     fn read(&mut self, offset: i64) -> Outcome<Vec<Piece>> {
         match self {
-            Source::Generation(catalog, parts) => {
+            Source::Generation(catalog, parts, _) => {
                 let later = parts.partition_point(|part| part.offsets().end <= offset);
                 for part in &parts[later..] {
                     if let Part::Object(object) = part {
@@ -71,6 +72,26 @@ impl Source<'_> {
         let first = pieces.iter().find_map(|it| batches(&it.batches).next());
         let first = first.filter(|batch| batch.base_offset().0 <= offset);
         Ok(first.map(|batch| Bytes::copy_from_slice(batch.bytes())))
+    }
+
+    /// Whether the source is a copy of the same leader's log as the lost offsets up to `end`.
+    fn is_of_same_leader(&mut self, lack: &Lack<'_>, end: i64) -> Outcome<bool> {
+        let Source::Generation(catalog, _, generation) = *self else {
+            return Ok(true);
+        };
+        let (Some(epoch), Some(last)) = (lack.leader_epoch, self.batch_at(end - 1)?) else {
+            return Ok(false);
+        };
+        if batches(&last).any(|batch| batch.header().leader_epoch.0 == epoch) {
+            return Ok(true);
+        }
+        let branch = catalog.on_branch(Branch::of_generation(generation));
+        let topics = branch.last_intact(i64::MAX)?.topics;
+        let topic = topics.iter().find(|topic| topic.id == lack.of.0);
+        let marks = topic.and_then(|it| it.partitions.get(usize::try_from(lack.of.1).ok()?));
+        Ok(marks.is_some_and(|it| {
+            it.generation == generation && it.leader_epoch == Some(epoch) && it.end >= end
+        }))
     }
 
     /// Returns `None` unless both sources have the offset.
@@ -136,7 +157,7 @@ impl Sources<'_> {
         if let Some((cluster, live)) = live {
             for broker in &live.replicas {
                 let mut source = Source::Replica(&mut *cluster, &live.at, *broker);
-                self.copy(lack, &mut source, true, &format!("broker {broker}"), report)?;
+                self.copy(lack, &mut source, &format!("broker {broker}"), report)?;
             }
         }
         let Some(second) = self.second else {
@@ -147,10 +168,10 @@ impl Sources<'_> {
             names.extend(branch.names(lack.of, None)?);
         }
         let generations = BTreeSet::from_iter(names.iter().map(|name| name.generation));
-        for (age, generation) in generations.into_iter().rev().enumerate() {
+        for generation in generations.into_iter().rev() {
             let parts = arrange(lack.of, &names, generation, 0..0);
-            let mut source = Source::Generation(second, parts);
-            self.copy(lack, &mut source, age == 0, second.url(), report)?;
+            let mut source = Source::Generation(second, parts, generation);
+            self.copy(lack, &mut source, second.url(), report)?;
         }
         Ok(())
     }
@@ -160,7 +181,6 @@ impl Sources<'_> {
         &self,
         lack: &Lack<'_>,
         source: &mut Source<'_>,
-        is_newest: bool,
         source_name: &str,
         report: &mut Report,
     ) -> Outcome {
@@ -171,7 +191,7 @@ impl Sources<'_> {
         let parts = arrange(lack.of, &names, lack.generation, 0..lack.offsets.end);
         let holes = parts.iter().filter(|part| matches!(part, Part::Hole(_)));
         let holes = Vec::from_iter(holes.map(|part| part.offsets().clone()));
-        let mut own = Source::Generation(self.catalog, parts);
+        let mut own = Source::Generation(self.catalog, parts, lack.generation);
         for hole in holes {
             let wanted = hole.start.max(lack.offsets.start)..hole.end.min(lack.offsets.end);
             if wanted.is_empty() {
@@ -180,8 +200,17 @@ impl Sources<'_> {
             let after = source.agrees(&mut own, hole.end)?;
             let is_same = match after {
                 Some(is_same) => is_same,
-                None => is_newest && source.agrees(&mut own, hole.start - 1)? != Some(false),
+                None => {
+                    source.agrees(&mut own, hole.start - 1)? != Some(false)
+                        && source.is_of_same_leader(lack, wanted.end)?
+                }
             };
+            if !is_same && source.batch_at(wanted.start)?.is_some() {
+                report.notes.push(format!(
+                    "{source_name} has offset {} of {}-{}, but may have another history there",
+                    wanted.start, lack.topic, lack.of.1
+                ));
+            }
             let mut next = wanted.start;
             while is_same && next < wanted.end {
                 let mut pieces = source.read(next)?;
