@@ -5,10 +5,12 @@ use ottla_compat_tests::rust_client::{self as client, value_record};
 use ottla_compat_tests::tier::{files, releases, with_tier};
 use ottla_compat_tests::upgrade::{ottla, ottla_ok};
 use ottla_testkit::broker::{Broker, Settings};
+use ottla_testkit::process::run_ok;
 use ottla_testkit::wait::{eventually, until_true};
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer as _, ThreadedProducer};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 use tempfile::TempDir;
 
@@ -20,6 +22,13 @@ struct Source {
     broker: Broker,
     archive: TempDir,
     _data: TempDir,
+}
+
+fn settings(data: &Path, archive: &Path) -> Result<Settings> {
+    Ok(with_tier(Settings::new(data)?, archive.display())
+        .with("ottla.archive.interval.ms", 300)
+        .with("ottla.archive.topics.exclude", ".*")
+        .with("ottla.tier.cache.bytes", 0))
 }
 
 fn value(offset: i64) -> Vec<u8> {
@@ -43,11 +52,7 @@ impl Source {
     fn start() -> Result<Source> {
         let archive = tempfile::tempdir()?;
         let data = tempfile::tempdir()?;
-        let settings = with_tier(Settings::new(data.path())?, archive.path().display())
-            .with("ottla.archive.interval.ms", 300)
-            .with("ottla.archive.topics.exclude", ".*")
-            .with("ottla.tier.cache.bytes", 0);
-        let broker = Broker::start(settings)?;
+        let broker = Broker::start(settings(data.path(), archive.path())?)?;
         let configs = [
             ("remote.storage.enable", "true"),
             ("local.retention.ms", "100"),
@@ -149,6 +154,8 @@ fn one_command_rebuilds_the_marker_the_identity_and_the_index() -> Result<()> {
     );
     let expected = Vec::from_iter((0..200).chain(601..1000));
     ensure!(committed(&source.broker, "t")? == expected);
+    let identity = std::fs::read_to_string(source.archive.path().join("ottla-archive.json"))?;
+    ensure!(identity.contains(r#""format":2"#), "{identity}");
     source.produce_cold(1001..1100)?;
     let text = source.ends(0, "backup repair")?;
     ensure!(text.contains("needs no repair"), "{text}");
@@ -213,6 +220,140 @@ fn a_damaged_object_is_mended_from_a_second_archive() -> Result<()> {
 }
 
 #[test]
+fn a_second_archive_that_ends_among_the_lost_offsets_is_not_trusted() -> Result<()> {
+    let source = Source::start()?;
+    source.produce_cold(0..200)?;
+    let spare = tempfile::tempdir()?;
+    let spare = spare.path().display();
+    let keep = |ms| {
+        client::alter_topic(
+            source.broker.bootstrap(),
+            "t",
+            &[("local.retention.ms", ms)],
+        )
+    };
+    keep("3600000")?;
+    source.produce(200..210)?;
+    source.run(&format!("backup create {spare} --topics t"))?;
+    source.produce(210..220)?;
+    keep("100")?;
+    source.produce_cold(220..400)?;
+    let source = source.suffers(|archive| lose_offset(archive, 205))?;
+    let text = source.ends(8, &format!("backup repair --from {spare}"))?;
+    ensure!(
+        text.contains("another history") && !text.contains("copied"),
+        "{text}"
+    );
+    Ok(())
+}
+
+#[test]
+fn a_lost_object_of_a_backup_is_copied_from_a_replica() -> Result<()> {
+    let source = Source::start()?;
+    let address = source.broker.bootstrap();
+    client::create_topic(address, "plain", 1, &[])?;
+    let records = Vec::from_iter((0..100).map(|offset| value_record(&value(offset))));
+    client::produce(address, "plain", 0, &records, &[SMALL_BATCHES])?;
+    source.run("backup create --topics plain")?;
+    lose_offset(source.archive.path(), 50)?;
+    let text = source.ends(0, "backup repair")?;
+    ensure!(text.contains("copied from broker"), "{text}");
+    source.run("backup restore --rename plain=r")?;
+    ensure!(committed(&source.broker, "r")? == Vec::from_iter(0..100));
+    Ok(())
+}
+
+#[test]
+fn a_single_lost_page_is_rebuilt() -> Result<()> {
+    let source = Source::start()?;
+    source.produce_cold(0..8000)?;
+    let source = source.suffers(|archive| {
+        let pages = files(archive, "page");
+        Ok(std::fs::remove_file(pages.get(1).context("two pages")?)?)
+    })?;
+    source.ends(0, "backup repair")?;
+    ensure!(
+        source
+            .broker
+            .settings()
+            .log_text()
+            .contains("rebuilt the index")
+    );
+    ensure!(committed(&source.broker, "t")? == Vec::from_iter(0..8000));
+    Ok(())
+}
+
+#[test]
+fn a_repair_needs_alter_on_the_cluster() -> Result<()> {
+    let source = Source::start()?;
+    source.produce_cold(0..100)?;
+    let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let settings = (source.broker.stop()?)
+        .with("authorizer.class.name", authorizer)
+        .with("allow.everyone.if.no.acl.found", true);
+    let broker = Broker::start(settings)?;
+    let source = Source { broker, ..source };
+    source.ends(0, "backup repair")?;
+    source.run("acl create ANONYMOUS describe,describe-configs,cluster-action --cluster")?;
+    eventually(|| {
+        let output = ottla(source.broker.bootstrap(), "backup repair")?;
+        let text = output.all();
+        ensure!(
+            !output.status.success() && text.contains("lacks ALTER"),
+            "{text}"
+        );
+        Ok(())
+    })
+}
+
+#[test]
+fn a_rebuild_does_not_use_what_a_clone_has_written_in_the_same_branch_and_epoch() -> Result<()> {
+    let source = Source::start()?;
+    source.produce_cold(0..100)?;
+    let mut shared = Vec::new();
+    let mut cloned = Vec::new();
+    let (data, folder) = (source.broker.settings().data(), tempfile::tempdir()?);
+    let source = source.suffers(|archive| {
+        shared = files(archive, "records");
+        let settings = settings(folder.path(), archive)?;
+        run_ok(
+            Command::new("cp")
+                .arg("-aT")
+                .arg(&data)
+                .arg(settings.data()),
+            b"",
+        )?;
+        let clone = Broker::start(settings)?;
+        let records = Vec::from_iter((0..50).map(|_| value_record(b"test")));
+        client::produce(clone.bootstrap(), "t", 0, &records, &[])?;
+        releases(clone.settings(), "t-0", 150)?;
+        clone.stop()?;
+        cloned = objects_with(archive, 100);
+        Ok(())
+    })?;
+    source.produce_cold(100..150)?;
+    let source = source.suffers(|archive| {
+        let mut own = files(archive, "records");
+        own.retain(|it| !shared.contains(it) && !cloned.contains(it));
+        own.into_iter().try_for_each(std::fs::remove_file)?;
+        lose_index(archive)
+    })?;
+    let roots = || files(source.archive.path(), "root");
+    until_true("the index is back", || Ok(!roots().is_empty()))?;
+    let root = std::fs::read_to_string(&roots()[0])?;
+    let is_listed = |it: &PathBuf| {
+        it.file_name()
+            .is_some_and(|it| root.contains(&*it.to_string_lossy()))
+    };
+    ensure!(root.contains(".records"), "{root}");
+    ensure!(
+        !cloned.is_empty() && !cloned.iter().any(is_listed),
+        "{root}"
+    );
+    Ok(())
+}
+
+#[test]
 fn a_skip_keeps_the_older_records_and_the_outcome_of_a_transaction() -> Result<()> {
     let source = Source::start()?;
     source.produce_transactions()?;
@@ -227,6 +368,14 @@ fn a_skip_keeps_the_older_records_and_the_outcome_of_a_transaction() -> Result<(
         (601..800).contains(&resumes_at) && left == expected,
         "{left:?}"
     );
+
+    let state = ottla(source.broker.bootstrap(), "state dump t --at 0:900")?;
+    let text = state.all();
+    ensure!(
+        !state.status.success() && text.contains("a repair skipped"),
+        "{text}"
+    );
+    source.run("state dump t --at 0:100")?;
 
     // The backup from before the loss is not whole, and the next one has what the log has.
     ensure!(source.run("backup restore --rename t=r").is_err());

@@ -52,10 +52,12 @@ pub fn detached(mut read: PartitionRead) -> PartitionRead {
 fn is_skipped(layout: &PieceLayout) -> bool {
     let bytes = layout.append_metadata.as_deref();
     let bytes = bytes.filter(|bytes| bytes.len() <= UNTIMED_BYTES_MAX);
-    bytes.and_then(AppendTimeMetadata::decode).is_some_and(|it| {
-        let end = Offset(layout.offsets.end);
-        it.spans.is_empty() && it.compaction.below == end && it.compaction.cut == end
-    })
+    bytes
+        .and_then(AppendTimeMetadata::decode)
+        .is_some_and(|it| {
+            let end = Offset(layout.offsets.end);
+            it.spans.is_empty() && it.compaction.below == end && it.compaction.cut == end
+        })
 }
 
 /// The batches that one read has collected.

@@ -130,7 +130,15 @@ impl Catalog {
     }
 
     pub(crate) fn write_identity(store: &Store, cluster_id: &str) -> Outcome {
-        let identity = json!({"format": VERSION, "cluster_id": cluster_id});
+        Catalog::write_identity_of_format(store, cluster_id, VERSION)
+    }
+
+    pub(crate) fn write_identity_of_format(
+        store: &Store,
+        cluster_id: &str,
+        format: u32,
+    ) -> Outcome {
+        let identity = json!({"format": format, "cluster_id": cluster_id});
         store.prepare()?;
         Ok(store.put(IDENTITY, vec![format!("{identity}\n").into()])?)
     }

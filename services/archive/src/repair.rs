@@ -169,7 +169,8 @@ pub fn repair(
         mend_tiers(&sources, cluster, tiered.clone(), request, report)?;
     }
     mend_backups(&sources, cluster, &all, request, report)?;
-    if !failures.is_empty() && report.rows.len() > known {
+    // A leader may also have mended its tier before it was asked.
+    if !failures.is_empty() && (report.rows.len() > known || !tiered.is_empty()) {
         failures = failures_of(&catalog, request, &tiered, watcher)?;
     }
     let unreadable = report.unreadable.iter().map(|place| Row {

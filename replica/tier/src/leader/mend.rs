@@ -268,7 +268,8 @@ impl Leader<'_> {
             if self.repair(entry.offsets()).await? || self.replace(entry, &mut candidates).await? {
                 done.replaced.push(offsets);
             } else {
-                done.lost.push(self.lost(offsets, entry.name.name.generation)?);
+                done.lost
+                    .push(self.lost(offsets, entry.name.name.generation)?);
             }
         }
         Ok(())

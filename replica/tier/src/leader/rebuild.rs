@@ -274,7 +274,10 @@ impl Leader<'_> {
             scan.next = end;
             return Ok(());
         }
-        if self.has_other_history(&objects, edit.root.generation).await? {
+        if self
+            .has_other_history(&objects, edit.root.generation)
+            .await?
+        {
             edit.root.generation += 1;
             scan.generation = edit.root.generation;
         }

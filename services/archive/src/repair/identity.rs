@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use super::{Live, Report};
 use crate::catalog::{Catalog, folder};
-use crate::format::{Manifest, Name, SIZE_BYTES_MAX};
+use crate::format::{FORMAT_WITH_BASES, Manifest, Name, SIZE_BYTES_MAX, VERSION};
 
 /// How many of a branch's newest manifests are tried.
 const MANIFESTS_MAX: usize = 20;
@@ -32,8 +32,7 @@ pub(super) fn open(
     let own_id = own_id.map(|id| id.to_string());
     let catalog = match Catalog::open(store.clone()) {
         Err(error) if error.reason == Reason::ForeignArchive => {
-            let newest = newest_manifest(&store)?;
-            let mut id = newest.as_ref().map(|(id, _)| id.clone());
+            let mut id = newest_manifest(&store)?.map(|(id, _)| id);
             if let (None, Some(cluster)) = (&id, cluster)
                 && has_start_of_a_log(&store, cluster, all)?
             {
@@ -53,15 +52,9 @@ pub(super) fn open(
                         .hint("--no-cluster repairs the archive of another cluster"),
                 );
             }
-            Catalog::write_identity(&store, &id)?;
-            let catalog = Catalog::open(store)?;
-            let marks = newest.iter().flat_map(|(_, it)| &it.topics);
-            let mut marks = marks.flat_map(|topic| &topic.partitions);
-            if marks.any(|it| it.base.replaces_ms > 0) {
-                catalog.allow_bases()?;
-            }
+            Catalog::write_identity_of_format(&store, &id, format_of(&store)?)?;
             report.add(None, "wrote the archive's identity");
-            catalog
+            Catalog::open(store)?
         }
         other => other?,
     };
@@ -70,6 +63,28 @@ pub(super) fn open(
         checked.map_err(|it| it.hint("--no-cluster repairs the archive of another cluster"))?;
     }
     Ok(catalog)
+}
+
+/// Returns the format that keeps earlier releases from pruning what they do not understand.
+fn format_of(store: &Store) -> Outcome<u32> {
+    // Only clusters of feature level 2 write these folders, and such clusters make bases.
+    let folders = store.list("", None)?;
+    if folders.iter().any(|it| it == "owner" || it == "branches") {
+        return Ok(FORMAT_WITH_BASES);
+    }
+    for day in store.list("manifests", None)?.iter().rev() {
+        for name in store.list(&format!("manifests/{day}"), None)? {
+            let bytes = store.get(&format!("manifests/{day}/{name}"), SIZE_BYTES_MAX)?;
+            let Some((_, manifest)) = bytes.and_then(|bytes| decode(&name, &bytes)) else {
+                continue;
+            };
+            let mut marks = manifest.topics.iter().flat_map(|topic| &topic.partitions);
+            if marks.any(|it| it.base.replaces_ms > 0) {
+                return Ok(FORMAT_WITH_BASES);
+            }
+        }
+    }
+    Ok(VERSION)
 }
 
 /// Returns the last intact manifest of the last branch that has one, and its cluster's id.
