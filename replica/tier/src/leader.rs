@@ -35,7 +35,6 @@ use crate::garbage::{Garbage, Trash};
 use crate::index::{self, Page, PageRef, Root};
 use crate::{PartitionId, Tier, TierError};
 
-pub(crate) use mend::Attempts;
 pub(crate) use sweep::Sweep;
 
 /// The minimum time for which the readers of the previous index can still use its objects.
@@ -55,6 +54,21 @@ pub(crate) struct Leader<'a> {
     /// Whether objects may have been written since the last commit.
     pub(crate) has_written: bool,
     has_checked_mark: bool,
+}
+
+/// What earlier attempts to mend have found out, so that the whole tier is not read again.
+#[derive(Default)]
+pub(crate) struct Attempts {
+    /// Identifies the objects that did not fill the gaps.
+    tried: Option<u64>,
+    /// The progress of a rebuild that has failed.
+    scan: Option<rebuild::Scan>,
+}
+
+impl Attempts {
+    pub(crate) fn read_to(&self) -> Option<i64> {
+        self.scan.as_ref().map(|scan| scan.next)
+    }
 }
 
 /// An index that is being changed, and the objects that its commit turns into garbage.

@@ -15,28 +15,12 @@ use ottla_storage::log::EpochHistory;
 
 use super::copy::{Builder, unlisted};
 use super::lineage::Lineage;
-use super::rebuild::Scan;
 use super::sweep::gaps;
-use super::{Edit, Leader};
+use super::{Attempts, Edit, Leader};
 use crate::TierError;
 use crate::cache::Value;
 use crate::index::{Entry, ObjectName, Root, after};
 use crate::loader::Wanted;
-
-/// What earlier attempts have found out. A rebuild reads the whole tier, so it is not repeated.
-#[derive(Default)]
-pub(crate) struct Attempts {
-    /// Identifies the objects that did not fill the gaps.
-    tried: Option<u64>,
-    /// The progress of a rebuild that has failed.
-    scan: Option<Scan>,
-}
-
-impl Attempts {
-    pub(crate) fn read_to(&self) -> Option<i64> {
-        self.scan.as_ref().map(|scan| scan.next)
-    }
-}
 
 /// What the store has of a tier now. No cache is used for it.
 #[derive(Default)]
