@@ -20,6 +20,7 @@ mod base;
 mod continuity;
 mod copier;
 mod goal;
+mod inherit;
 mod losses;
 mod partition_copier;
 mod plan;

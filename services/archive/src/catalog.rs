@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use crate::format::{FORMAT_WITH_BASES, VERSION};
 
 mod branches;
+mod inherited;
 mod manifests;
 mod objects;
 mod parts;
@@ -143,7 +144,8 @@ impl Catalog {
         Ok(store.put(IDENTITY, vec![format!("{identity}\n").into()])?)
     }
 
-    /// Raises the archive's format, so that earlier releases refuse it. Call it before a base.
+    /// Raises the archive's format, so that earlier releases refuse it. Call it before a base,
+    /// and before objects are inherited.
     pub(crate) fn allow_bases(&self) -> Outcome {
         let bytes = self.store.get(IDENTITY, 1 << 16)?.unwrap_or_default();
         let mut identity: Value = serde_json::from_slice(&bytes).unwrap_or_default();

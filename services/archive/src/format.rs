@@ -21,7 +21,8 @@ pub use ottla_storage::archive::{
 pub(crate) use ottla_storage::archive::{SIZE_BYTES_MAX, checksum, last_batch};
 
 /// The format of an archive that has bases. Its objects and manifests still have [`VERSION`], but
-/// an earlier release would prune the older generations without verifying the base.
+/// an earlier release would prune the older generations without verifying the base. An archive with
+/// inherited objects has it too.
 pub const FORMAT_WITH_BASES: u32 = 2;
 
 /// Converts a piece for appending it to a mirror.

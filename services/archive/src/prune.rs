@@ -10,6 +10,7 @@
 mod bases;
 mod branches;
 mod in_use;
+mod inherited;
 mod lost_tiers;
 mod purged;
 
@@ -231,7 +232,10 @@ fn prune_partition(
     needs: &Needs,
     dry_run: bool,
 ) -> Outcome<Vec<u64>> {
-    let mut names = catalog.names(of, None)?;
+    let mut names = catalog.deletable_names(of)?;
+    if !dry_run {
+        inherited::shorten_notes(catalog, of, needs, &mut names)?;
+    }
     names.retain(|name| !needs.has(name));
     if names.iter().any(|name| name.kind != Kind::Removed) {
         let in_use = InUse::read(catalog, of)?;

@@ -7,5 +7,6 @@
 
 mod bases;
 mod format;
+mod inherited;
 mod past;
 mod tiered;

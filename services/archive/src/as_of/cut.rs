@@ -318,7 +318,14 @@ impl<'a> CutFinder<'a> {
                 _ => 0,
             };
             let within = basis.start.max(from)..*reach;
-            let find = |log: &Log<'_>| flaws_of(log, partition, basis, &within, cut.time_ms);
+            let find = |log: &Log<'_>| {
+                let mut within = within.clone();
+                // A backup does not read the heads of a whole tier that it has inherited.
+                if !self.checked.is_empty() {
+                    within.start = within.start.max(inherited_end(log)?.min(within.end));
+                }
+                flaws_of(log, partition, basis, &within, cut.time_ms)
+            };
             let (its_flaws, complete_from) = self.in_log(&topic, partition, find)?;
             flaws.extend(its_flaws);
             cut.complete_from.0.push(complete_from);
@@ -347,6 +354,15 @@ fn undecided_commit(partition: i32) -> Flaw {
         between_ms: None,
         why: "a commit may have been in progress, and an object from that time is lost".to_owned(),
     }
+}
+
+fn inherited_end(log: &Log<'_>) -> Result<i64, Refusal> {
+    let generation = log.marks.generation;
+    let is_inherited =
+        |part: &&Part| matches!(part, Part::Object(it) if it.name.generation != generation);
+    let parts = log.parts()?;
+    let last = parts.iter().rfind(is_inherited);
+    Ok(last.map_or(0, |part| part.offsets().end))
 }
 
 /// Returns the ranges `within` that the partition's cut needs and the archive lacks, and the offset

@@ -14,6 +14,7 @@ use ottla_client::mirror::{BatchRange, Limits};
 use ottla_platform::{Scope, ScopedThread, elapsed, now};
 use ottla_protocol::types::TopicId;
 
+use super::inherit::inherit;
 use super::partition_copier::PartitionCopier;
 use super::plan::{Gap, Plan, Tail};
 use super::{Copied, Progress, Task, Uploaded, diverged, incomplete, unfinished};
@@ -118,13 +119,17 @@ impl Copier {
         tasks: &[Task],
         watcher: &mut dyn FnMut(&Progress) -> bool,
     ) -> Outcome<Vec<Copied>> {
-        let plans = self.plans(tasks)?;
+        let mut plans = self.plans(tasks)?;
+        let changed = inherit(&self.catalog, cluster, tasks, &mut plans, watcher)?;
+        for (at, plan) in self.listed_plans(tasks, changed)? {
+            plans[at] = plan;
+        }
         let copied = self.run(cluster, tasks, plans, watcher);
         self.turns.clear();
         copied
     }
 
-    fn run(
+    pub(super) fn run(
         &mut self,
         cluster: &mut Cluster,
         tasks: &[Task],
@@ -189,17 +194,24 @@ impl Copier {
             None => Ok(None),
         })?;
         let unplanned = Vec::from_iter((0..tasks.len()).filter(|at| plans[*at].is_none()));
-        if !unplanned.is_empty() {
-            let promised = catalog.last_intact(i64::MAX)?.partition_offsets();
-            let listed = in_parallel(&unplanned, |at| {
-                let promised = promised.get(&tasks[*at].of()).copied();
-                Plan::listed(catalog, &tasks[*at], promised.unwrap_or_default())
-            })?;
-            for (at, plan) in unplanned.into_iter().zip(listed) {
-                plans[at] = Some(plan);
-            }
+        for (at, plan) in self.listed_plans(tasks, unplanned)? {
+            plans[at] = Some(plan);
         }
         Ok(plans.into_iter().flatten().collect())
+    }
+
+    /// Plans the tasks at these positions from listings of their partitions.
+    fn listed_plans(&self, tasks: &[Task], positions: Vec<usize>) -> Outcome<Vec<(usize, Plan)>> {
+        if positions.is_empty() {
+            return Ok(Vec::new());
+        }
+        let catalog = &self.catalog;
+        let promised = catalog.last_intact(i64::MAX)?.partition_offsets();
+        let plans = in_parallel(&positions, |at| {
+            let promised = promised.get(&tasks[*at].of()).copied();
+            Plan::listed(catalog, &tasks[*at], promised.unwrap_or_default())
+        })?;
+        Ok(positions.into_iter().zip(plans).collect())
     }
 }
 

@@ -236,7 +236,9 @@ impl Goal {
         }
         let names = catalog.names(of, Some((now.generation, from)))?;
         for part in arrange(of, &names, now.generation, from..from) {
+            // An inherited object was tiered, and so no longer compacted, before its branch began.
             if let Part::Object(object) = part
+                && object.name.generation == now.generation
                 && object.offsets.start < now.end
             {
                 volume.add(1, object.size_bytes);
@@ -352,6 +354,7 @@ impl Goal {
         for part in arrange(of, &names, now.generation, from..from) {
             if let Part::Object(object) = &part
                 && self.in_doubt.contains(&of)
+                && object.name.generation == now.generation
                 && object.offsets.start < now.start
             {
                 let offsets = object.offsets.start..object.offsets.end.min(now.start);

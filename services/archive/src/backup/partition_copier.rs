@@ -63,6 +63,7 @@ impl<'a> PartitionCopier<'a> {
             copied: Copied {
                 end: starts.fold(plan.tail.end, i64::min),
                 last_batch: plan.tail.boundary.batch,
+                error: plan.error.take(),
                 ..Copied::default()
             },
             plan,

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use ottla_client::error::Outcome;
+use ottla_client::error::{Error, Outcome};
 use ottla_protocol::batch::BatchHeader;
 
 use super::Task;
@@ -92,6 +92,10 @@ pub(super) struct Plan {
     /// The notes that mark objects of this partition as damaged. An object that is written again
     /// must get a name that differs from all of theirs.
     pub(super) notes: Vec<Name>,
+    /// Whether the plan comes from a listing of the whole partition.
+    pub(super) is_listed: bool,
+    /// The reason why nothing is copied this time.
+    pub(super) error: Option<Error>,
 }
 
 impl Plan {
@@ -107,8 +111,7 @@ impl Plan {
             tail = advanced;
             gaps.push_back(Gap::new(tail.end..task.end.max(tail.end), tail.boundary));
         }
-        let notes = Vec::new();
-        Ok(Some(Plan { tail, gaps, notes }))
+        Ok(Some(Plan { tail, gaps, ..Plan::default() }))
     }
 
     /// Plans a copy from a listing of the partition's objects. `promised` has the offsets that the
@@ -133,7 +136,7 @@ impl Plan {
             let mut gone = Vec::new();
             let mut plan = Plan::of(&parts, promised, task.end, |object| {
                 let mut boundary = Boundary::default();
-                match unless_damaged(catalog.head(object))? {
+                match unless_damaged(catalog.used_head(object))? {
                     None => damaged.push(object.clone()),
                     Some(None) => gone.push(object.clone()),
                     Some(Some((pieces, last))) => {
@@ -156,6 +159,7 @@ impl Plan {
                 names.retain(|name| matches!(name.kind, Kind::Damaged(_)));
                 plan.tail.generation = generation;
                 plan.notes = names;
+                plan.is_listed = true;
                 return Ok(plan);
             }
             for object in damaged {

@@ -38,19 +38,31 @@ impl Catalog {
         Ok(arrange(of, &names, generation, floor.unwrap_or(0)..end))
     }
 
-    /// Lists this branch's object names in a partition's folder. With `beyond` (a generation and an
-    /// offset in it), only the names after that position are listed.
+    /// Lists this branch's object names in a partition's folder, after those that it inherits. With
+    /// `beyond` (a generation and an offset in it), only the names after that position are listed.
     pub(crate) fn names(
         &self,
         of: (TopicId, i32),
         beyond: Option<(u32, i64)>,
     ) -> Outcome<Vec<Name>> {
         let own = self.branch().generations();
-        let beyond = beyond.max((own.start > 0).then_some((own.start, 0)));
+        let mut names = self.names_from(of, beyond)?;
+        names.retain(|name| own.contains(&name.generation));
+        let (generation, from) = beyond.unwrap_or_default();
+        self.with_inherited(of, names, generation, &(from..i64::MAX))
+    }
+
+    /// Lists the names of this branch and of all later ones.
+    pub(super) fn names_from(
+        &self,
+        of: (TopicId, i32),
+        beyond: Option<(u32, i64)>,
+    ) -> Outcome<Vec<Name>> {
+        let first = self.first_generation();
+        let beyond = beyond.max((first > 0).then_some((first, 0)));
         let after = beyond.map(|(generation, end)| Name::behind(generation, end));
         let names = self.store.list(&folder(of), after.as_deref())?;
-        let names = names.iter().filter_map(|name| Name::parse(name));
-        Ok(names.filter(|it| own.contains(&it.generation)).collect())
+        Ok(names.iter().filter_map(|name| Name::parse(name)).collect())
     }
 
     /// Returns the pieces with the object's offsets, from its replacements if it is gone.
@@ -83,6 +95,19 @@ impl Catalog {
             let pieces = format::decode_head(object.of(), &object.name, bytes)?;
             Ok((pieces, format::last_batch(bytes)))
         })
+    }
+
+    /// Like `head`, but for an inherited object only as far as it is inherited.
+    pub(crate) fn used_head(&self, object: &Object) -> Outcome<Option<Head>> {
+        if object.offsets.end == object.name.offsets.end {
+            return self.head(object);
+        }
+        Ok(self.read_exactly(object)?.map(|pieces| {
+            let pieces = trimmed(pieces, object);
+            let all = pieces.iter().flat_map(|it| format::batches(&it.batches));
+            let last = all.last().map(|batch| *batch.header());
+            (pieces, last)
+        }))
     }
 
     /// A tier deletes an object once others have its records, for example after a merge. A reader

@@ -108,31 +108,42 @@ impl fmt::Display for Hole {
 }
 
 /// Returns parts that cover each offset of one generation exactly once, from the start of `least`
-/// to its end or to the end of the last name, whichever is greater.
+/// to its end or to the end of the last name, whichever is greater. The generation includes the
+/// names that it inherits.
 pub fn arrange(
     of: (TopicId, i32),
     names: &[Name],
     generation: u32,
     least: Range<i64>,
 ) -> Vec<Part> {
-    let mut names = Vec::from_iter(names.iter().filter(|name| name.generation == generation));
-    names.sort_by_key(|name| (name.offsets.start, name.offsets.end));
-    let end = names
-        .iter()
-        .map(|name| name.offsets.end)
-        .fold(least.end, i64::max);
-    let (mut objects, notes): (Vec<&Name>, Vec<&Name>) = names
-        .iter()
-        .partition(|name| matches!(name.kind, Kind::Records(_)));
+    let own = || names.iter().filter(|name| name.generation == generation);
+    let end = own().map(|name| name.offsets.end).fold(least.end, i64::max);
+    let heirs = Vec::from_iter(own().filter(|name| name.source().is_some()));
+    let mut objects = Vec::new();
+    let mut notes = Vec::new();
+    for name in names.iter().filter(|name| name.source().is_none()) {
+        // An inherited object may go on with the records of another cluster.
+        let inheriting = heirs.iter().filter(|note| note.inherits(name));
+        let limit = match name.generation == generation {
+            true => Some(i64::MAX),
+            false => inheriting.map(|note| note.offsets.end).max(),
+        };
+        match (limit, Object::named(of, name)) {
+            (Some(limit), Some(mut object)) => {
+                object.offsets.end = object.offsets.end.min(limit);
+                objects.push(object);
+            }
+            (Some(_), None) => notes.push(name),
+            (None, _) => {}
+        }
+    }
+    notes.sort_by_key(|name| (name.offsets.start, name.offsets.end));
     // A merged object is preferred to the small ones, which are about to be deleted.
-    objects.sort_by_key(|name| (name.offsets.start, Reverse(name.offsets.end)));
+    objects.sort_by_key(|it| (it.offsets.start, Reverse(it.offsets.end)));
     let damaged = BTreeSet::from_iter(notes.iter().filter_map(|note| note.damaged_checksum()));
     let mut parts = Vec::new();
     let mut next = least.start;
-    for mut object in objects
-        .into_iter()
-        .filter_map(|name| Object::named(of, name))
-    {
+    for mut object in objects {
         if object.offsets.end > next && !damaged.contains(&object.seal.checksum) {
             explain(next..object.offsets.start, &notes, &mut parts);
             object.offsets.start = object.offsets.start.max(next);

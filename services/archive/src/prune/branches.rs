@@ -66,7 +66,7 @@ fn has_topics_of(later: &Manifest, earlier: &Manifest) -> bool {
 }
 
 /// Removes all backups of the catalog's branch, and its objects except those that another
-/// cluster's tier lists.
+/// cluster's tier lists or a later branch inherits.
 pub fn remove_branch(catalog: &Catalog, dry_run: bool) -> Outcome<Report> {
     catalog.check_no_conflict()?;
     if catalog.has_writer() {
@@ -95,7 +95,7 @@ fn remove(catalog: &Catalog, is_named: bool, dry_run: bool, report: &mut Report)
             Some(tiers) => tiers.remove(catalog, *of, dry_run)?,
             None => false,
         };
-        let mut names = catalog.names(*of, None)?;
+        let mut names = catalog.deletable_names(*of)?;
         if !is_lost && !names.is_empty() {
             // A tier without backups may have lost its index, which a repair builds from these.
             let listed = listed_objects(catalog, *of)?;

@@ -62,9 +62,11 @@ pub(super) fn prepend(catalog: &Catalog, parts: &[Part], prefix: &mut Prefix) ->
 }
 
 impl Scan {
-    /// Returns `None` if the object is damaged.
+    /// Returns `None` if the object is damaged, or if only its beginning was inherited.
     fn add(&mut self, object: &Object, pieces: &[Piece]) -> Option<()> {
-        pieces.first()?;
+        if pieces.is_empty() || object.offsets.end != object.name.offsets.end {
+            return None;
+        }
         let all = || pieces.iter().flat_map(|piece| batches(&piece.batches));
         let times = pieces.iter().filter_map(|it| it.append_metadata.as_ref());
         let times = times.flat_map(|it| &it.spans).map(|span| span.time_ms);

@@ -14,14 +14,13 @@ use ottla_storage::archive::index::{Entry, Page, PageRef, Root};
 use ottla_storage::archive::{IndexName, index_folder};
 
 use super::{AT_ONCE, PartitionId, Prefix, object_of};
-use crate::catalog::{Catalog, Part, arrange, folder, unless_damaged};
+use crate::catalog::{Catalog, Part, arrange, unless_damaged};
 use crate::format::{Kind, Name, Topic, batches};
 use crate::parallel::on_threads;
 use crate::restore::source::Index;
 
 const ROOTS_TRIED_MAX: usize = 8;
-/// The names of one request, and the entries that it should cover in spite of other objects.
-const PAGE_NAMES: usize = 999;
+/// The entries that one request should cover in spite of other objects.
 const ENTRIES_PER_LISTING: usize = 400;
 
 pub(super) fn prefix(
@@ -153,7 +152,7 @@ fn sound_count(catalog: &Catalog, of: PartitionId, entries: &[Entry]) -> Outcome
     let runs = Vec::from_iter(runs.flat_map(|run| run.chunks(ENTRIES_PER_LISTING)));
     let check = |_: &mut (), run: &&[Entry]| -> Outcome<Vec<bool>> {
         let offsets = run[0].from..run[run.len() - 1].end();
-        let names = names_within(catalog, of, run[0].name.name.generation, &offsets)?;
+        let names = catalog.names_within(of, run[0].name.name.generation, &offsets)?;
         let mut sound = BTreeSet::new();
         for name in &names {
             if let Kind::Records(seal) = name.kind {
@@ -209,31 +208,10 @@ pub(super) fn parts_within(
     if offsets.is_empty() {
         return Ok(Vec::new());
     }
-    let names = names_within(catalog, of, generation, &offsets)?;
+    let mut names = catalog.names_within(of, generation, &offsets)?;
+    names.retain(|name| name.generation == generation);
+    let names = catalog.with_inherited(of, names, generation, &offsets)?;
     let mut parts = arrange(of, &names, generation, offsets.clone());
     parts.retain(|part| part.offsets().start < offsets.end);
     Ok(parts)
-}
-
-/// Lists at least the names that overlap `offsets`, without going through the rest of the folder.
-fn names_within(
-    catalog: &Catalog,
-    of: PartitionId,
-    generation: u32,
-    offsets: &Range<i64>,
-) -> Outcome<Vec<Name>> {
-    let mut names: Vec<Name> = Vec::new();
-    let mut cursor = Name::behind(generation, offsets.start);
-    loop {
-        let listing = catalog
-            .store
-            .start_list(&folder(of), Some(&cursor), PAGE_NAMES);
-        let texts = listing.wait()?;
-        names.extend(texts.iter().filter_map(|text| Name::parse(text)));
-        let is_past = |it: &Name| it.generation != generation || it.offsets.start >= offsets.end;
-        match texts.get(PAGE_NAMES - 1) {
-            Some(last) if !names.last().is_some_and(is_past) => cursor.clone_from(last),
-            _ => return Ok(names),
-        }
-    }
 }

@@ -350,6 +350,7 @@ fn of_objects(catalog: &Catalog, of: (TopicId, i32), branches: &BTreeSet<Branch>
         names.extend(catalog.on_branch(*branch).names(of, None)?);
     }
     names.retain(|name| name.size_bytes().is_some());
+    names.retain(|name| branches.contains(&Branch::of_generation(name.generation)));
     let generation = names.iter().map(|name| name.generation).max();
     let start = names.iter().map(|name| name.offsets.start).min();
     let start = start.unwrap_or(0);
