@@ -139,6 +139,41 @@ impl Site {
     }
 }
 
+/// Returns whether a later branch has its own copy of the first records of the tiered topic.
+fn has_copied_history(archive: &Path) -> bool {
+    let notes = files(archive, "inherited");
+    let Some(folder) = notes.first().and_then(|note| note.parent()) else {
+        return true;
+    };
+    files(folder, "records").iter().any(|object| {
+        let name = object.file_name().unwrap_or_default().to_string_lossy();
+        let fields = Vec::from_iter(name.split('-'));
+        fields[0] != "000000" && fields[2].parse::<i64>() == Ok(0)
+    })
+}
+
+#[test]
+fn the_backups_of_an_attached_topic_restore_it_after_the_lost_branch_is_removed() -> Result<()> {
+    let archive = tempfile::tempdir()?;
+    let site = Site::first(&archive)?;
+    site.produce(0..2000)?;
+    site.releases(2000)?;
+    site.wait_for_backup()?;
+    let site = site.lose()?;
+    site.run("backup take-over")?;
+    site.attach("")?;
+    site.produce(2000..2100)?;
+    site.wait_for_backup()?;
+    ensure!(!has_copied_history(archive.path()));
+    site.run("backup prune --remove-branch 0")?;
+    site.run("backup verify")?;
+
+    let site = site.lose()?;
+    site.run("backup take-over")?;
+    site.run("backup restore")?;
+    site.has(0..2100)
+}
+
 #[test]
 fn a_tier_is_attached_only_after_a_take_over_and_again_after_a_second_loss() -> Result<()> {
     let archive = tempfile::tempdir()?;
@@ -157,11 +192,14 @@ fn a_tier_is_attached_only_after_a_take_over_and_again_after_a_second_loss() -> 
     site.releases(2500)?;
     site.wait_for_backup()?;
     site.run("backup verify")?;
+    ensure!(!has_copied_history(archive.path()));
 
     let site = site.lose()?;
     site.refuses("backup restore --attach", "E2212")?;
     site.run("backup take-over")?;
     ensure!(site.attach("")? > 4);
+    site.wait_for_backup()?;
+    ensure!(!has_copied_history(archive.path()));
     let site = Site {
         broker: Broker::start(site.broker.kill()?)?,
         ..site

@@ -14,7 +14,7 @@ use ottla_client::error::{Error, Outcome, Reason};
 use ottla_protocol::types::TopicId;
 use ottla_storage::archive::index::{Entry, Page, PageRef, Root};
 use ottla_storage::archive::{IndexName, index_folder};
-use ottla_store::owner::Branch;
+use ottla_store::owner::{Branch, Cause};
 
 use super::plan::{Boundary, Gap, Plan, Tail};
 use super::{Copier, Progress, Task, unfinished};
@@ -139,10 +139,20 @@ fn candidates(catalog: &Catalog, of: (TopicId, i32), plan: &Plan) -> Outcome<Vec
     let pages = in_parallel(&root.pages, read_page)?.into_iter().flatten();
     let mut entries = Vec::from_iter(pages.flat_map(|page| page.entries));
     entries.append(&mut root.recent);
+    // Before they noticed their conflict, both sides may have written the same generation.
+    let claims = catalog.ancestry();
+    let is_disputed = |entry: &Entry| {
+        let branch = Branch::of_generation(entry.name.name.generation);
+        claims.iter().any(|it| {
+            (it.parent, it.cause) == (branch, Cause::Conflict)
+                && entry.appended_ms > it.own_until_ms
+        })
+    };
     entries.retain(|entry| {
         let mut gaps = gaps.iter();
         entry.name.name.generation < catalog.first_generation()
             && entry.end() > root.start
+            && !is_disputed(entry)
             && gaps.any(|gap| gap.start < entry.end() && entry.from < gap.end)
     });
     Ok(entries)
@@ -200,14 +210,17 @@ fn compare(
     searches: &mut [Search],
     watcher: &mut dyn FnMut(&Progress) -> bool,
 ) -> Outcome {
-    let open = searches.iter_mut().filter_map(|it| Some((it.next_entry()?, it)));
+    let open = searches
+        .iter_mut()
+        .filter_map(|it| Some((it.next_entry()?, it)));
     let open = Vec::from_iter(open);
     let plans = in_parallel(&open, |(compared, search)| {
         comparison(catalog, search.task.of(), &search.entries[*compared])
     })?;
     let tasks = Vec::from_iter(open.iter().map(|(_, search)| search.task.clone()));
     let mut is_running = |_: &Progress| watcher(&Progress::default());
-    let results = Copier::new(catalog.clone(), None).run(cluster, &tasks, plans, &mut is_running)?;
+    let results =
+        Copier::new(catalog.clone(), None).run(cluster, &tasks, plans, &mut is_running)?;
     for ((compared, search), copied) in open.into_iter().zip(results) {
         search.note(compared, copied.has_last_batch);
         search.error = copied.error.filter(|error| {
@@ -257,7 +270,10 @@ mod tests {
 
     fn entry(generation: u32, from: i64) -> Entry {
         let end = from + 10;
-        let name = format!("{generation:06}-{end:020}-{from:020}-1-1-{:016x}.records", 0);
+        let name = format!(
+            "{generation:06}-{end:020}-{from:020}-1-1-{:016x}.records",
+            0
+        );
         Entry {
             name: ObjectName::try_from(name).unwrap(),
             from,

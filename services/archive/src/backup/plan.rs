@@ -111,7 +111,11 @@ impl Plan {
             tail = advanced;
             gaps.push_back(Gap::new(tail.end..task.end.max(tail.end), tail.boundary));
         }
-        Ok(Some(Plan { tail, gaps, ..Plan::default() }))
+        Ok(Some(Plan {
+            tail,
+            gaps,
+            ..Plan::default()
+        }))
     }
 
     /// Plans a copy from a listing of the partition's objects. `promised` has the offsets that the

@@ -58,7 +58,9 @@ impl Catalog {
         let mut cursor = Name::behind(generation, offsets.start);
         let is_past = |it: &Name| it.generation != generation || it.offsets.start >= offsets.end;
         loop {
-            let listing = self.store.start_list(&folder(of), Some(&cursor), PAGE_NAMES);
+            let listing = self
+                .store
+                .start_list(&folder(of), Some(&cursor), PAGE_NAMES);
             let texts = listing.wait()?;
             names.extend(texts.iter().filter_map(|text| Name::parse(text)));
             match texts.get(PAGE_NAMES - 1) {
