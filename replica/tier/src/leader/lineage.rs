@@ -136,6 +136,7 @@ mod tests {
             branch: Branch(branch),
             parent: Branch(parent),
             time_ms: 0,
+            own_until_ms: 0,
             cause: Cause::Conflict,
         };
         let claims = [(1, 0), (2, 0), (3, 2), (4, 2)].map(claim);
