@@ -173,6 +173,7 @@ error_codes! {
         UnknownBroker => INVALID_REQUEST,
         EmptyGroupName | DuplicateResource | DuplicateKey => INVALID_REQUEST,
         InternalMirror | MirroredTooOften | UnexpectedValue => INVALID_CONFIG,
+        ReplicaMayMissTruncation => INVALID_CONFIG,
     }
 
     AlterError {

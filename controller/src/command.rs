@@ -641,6 +641,11 @@ pub enum AlterConfigsError {
     DuplicateKey { name: Arc<str> },
     #[error(transparent)]
     LimitExceeded(#[from] LimitExceeded),
+    #[error(
+        "a replica that is not in the ISR may have missed the previous failback; start its broker \
+         or reassign the partition, and run the command again"
+    )]
+    ReplicaMayMissTruncation,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]

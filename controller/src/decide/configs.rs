@@ -31,7 +31,7 @@ pub(super) fn alter(
         };
         let result = result.and_then(|mut target| {
             super::links::note_own_keys(image, alteration, &mut target);
-            let truncations = super::links::take_truncations(image, resource, &mut target);
+            let truncations = super::links::take_truncations(image, resource, &mut target)?;
             let epochs = super::mirrors::epochs(image, resource, &target)?;
             if !validate_only {
                 append_difference(resource, image.configs.of(resource), &target, &mut records);

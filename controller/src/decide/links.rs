@@ -10,7 +10,7 @@ use ottla_protocol::mirror::MIRROR_OF;
 use ottla_protocol::types::{Offset, TopicId};
 
 use super::configs::Configs;
-use crate::command::{ConfigAlteration, ConfigChange};
+use crate::command::{AlterConfigsError, ConfigAlteration, ConfigChange};
 use crate::image::MetadataImage;
 use crate::record::{
     ConfigResource, LogTruncation, MetadataRecord, PartitionChangeRecord, PartitionEpoch,
@@ -75,7 +75,7 @@ pub(super) fn take_truncations(
     image: &MetadataImage,
     resource: &ConfigResource,
     target: &mut Configs,
-) -> Vec<MetadataRecord> {
+) -> Result<Vec<MetadataRecord>, AlterConfigsError> {
     let mut records = Vec::new();
     if let ConfigResource::Group(name) = resource
         && let Some(link) = name.strip_prefix(STORED_PREFIX)
@@ -87,7 +87,28 @@ pub(super) fn take_truncations(
             partition.is_none()
         });
     }
-    records
+    match records.iter().any(|it| hides_last_truncation(image, it)) {
+        true => Err(AlterConfigsError::ReplicaMayMissTruncation),
+        false => Ok(records),
+    }
+}
+
+/// Whether the record replaces a truncation at a lower offset that a replica may not have applied.
+/// That replica would keep the removed records between the two offsets. The members of the ISR have
+/// applied it, because they have fetched the records that were committed after it.
+fn hides_last_truncation(image: &MetadataImage, record: &MetadataRecord) -> bool {
+    let MetadataRecord::Truncation {
+        topic_id,
+        partition,
+        truncation,
+    } = record
+    else {
+        return false;
+    };
+    image.topics.partition(*topic_id, *partition).is_some_and(|p| {
+        p.truncation.is_some_and(|last| last.offset < truncation.offset)
+            && p.replicas.iter().any(|replica| !p.isr.contains(replica))
+    })
 }
 
 fn truncate(

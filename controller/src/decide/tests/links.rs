@@ -86,3 +86,48 @@ fn a_truncation_needs_a_frozen_topic_and_lets_its_tier_end_earlier_once() {
     assert!(!commit(&mut cluster, 3, 5));
     assert!(commit(&mut cluster, 3, 8));
 }
+
+#[test]
+fn a_truncation_replaces_one_at_a_lower_offset_only_if_all_replicas_are_in_the_isr() {
+    let mut cluster = Cluster::with_brokers(3);
+    cluster.image.apply(&MetadataRecord::Feature {
+        name: OTTLA_VERSION.into(),
+        level: Level::FAILBACKS.0,
+        epoch: 100,
+    });
+    let replicated = NewTopic {
+        replication_factor: 3,
+        ..topic("a")
+    };
+    let topic_id = cluster.create(replicated).unwrap().topic_id;
+    configure(&mut cluster, &format!("{MIRROR_OF}={}", frozen_mark("l")));
+    let set_isr = |cluster: &mut Cluster, size: usize| {
+        let p = cluster.image.topics.partition(topic_id, 0).unwrap();
+        let change = PartitionChangeRecord {
+            topic_id,
+            partition: 0,
+            isr: p.replicas[..size].to_vec(),
+            elr: Vec::new(),
+            leader: p.leader,
+            leader_epoch: p.leader_epoch,
+            partition_epoch: PartitionEpoch(p.partition_epoch.0 + 1),
+        };
+        cluster.image.apply(&MetadataRecord::PartitionChange(change));
+    };
+    // Returns whether the request is accepted, and the offset of the partition's truncation.
+    let truncate = |cluster: &mut Cluster, offset: &str| {
+        let link = ConfigResource::Group(format!("{STORED_PREFIX}l").into());
+        let key: Arc<str> = format!("{TRUNCATE_PREFIX}{topic_id}.0").into();
+        let ops = std::iter::once((key, ConfigOp::Set(offset.into())));
+        let result = cluster.alter(link, ConfigChange::Incremental(ops.collect())).1;
+        let p = cluster.image.topics.partition(topic_id, 0).unwrap();
+        (result.is_ok(), p.truncation.unwrap().offset.0)
+    };
+    set_isr(&mut cluster, 2);
+    assert_eq!(truncate(&mut cluster, "6"), (true, 6));
+    assert_eq!(truncate(&mut cluster, "6"), (true, 6));
+    assert_eq!(truncate(&mut cluster, "3"), (true, 3));
+    assert_eq!(truncate(&mut cluster, "7"), (false, 3));
+    set_isr(&mut cluster, 3);
+    assert_eq!(truncate(&mut cluster, "7"), (true, 7));
+}
