@@ -431,6 +431,7 @@ fn after_a_failover_the_old_source_follows_and_sets_aside_what_only_it_has() -> 
     soon_says(a, "schema list", "newer")?;
     assert!(!ottla(a, "schema list")?.contains("stranded"));
     assert_eq!(values(a, "set-aside-1.torn")?, "only here");
+    assert_eq!(client::watermarks(a, "set-aside-1._schemas", 0)?.0, 0);
     assert!(!ottla(a, "topic list")?.contains(".whole"));
     ottla(a, "link promote back; produce whole d")?;
     ottla(
@@ -1518,6 +1519,34 @@ fn a_failback_brings_back_the_values_that_diverging_records_have_compacted_away(
     )?;
     assert!(values(a, "set-aside-1.t")?.starts_with("shared late"));
     soon_says(a, "consume t -e", "first\nshared")
+}
+
+#[test]
+fn a_failback_sets_a_wider_topic_aside_whole_and_refuses_to_delete_a_tier() -> Result<()> {
+    let store = tempfile::tempdir()?;
+    let old = Broker::start_ours(|it| with_tier(quick(it), store.path().display()))?;
+    let new = Broker::start_ours(quick)?;
+    let (a, b) = (old.bootstrap(), new.bootstrap());
+    ottla(
+        a,
+        "topic create s t -p 1; produce s shared; produce t shared",
+    )?;
+    let out = format!("link create out --from {a} --topics s|t; link promote out");
+    ottla(b, &out)?;
+    ottla(a, "topic config t --set remote.storage.enable=true")?;
+    for topic in ["s", "t"] {
+        let lines = format!("produce {topic} late; topic alter {topic} --partitions 2");
+        ottla(a, &lines)?;
+    }
+    let back = format!("link create back --from {b} --topics s|t --set-aside");
+    refused(a, &back, "ottla topic alter t --partitions 2")?;
+    ensure!(!ottla(a, "topic list")?.contains("set-aside"));
+
+    ottla(b, "topic alter t --partitions 2")?;
+    ottla(a, &back)?;
+    assert_eq!(values(a, "set-aside-1.s")?, "shared late");
+    assert_eq!(values(a, "set-aside-1.t")?, "late");
+    soon_says(a, "consume t -e", "shared")
 }
 
 #[test]

@@ -105,10 +105,14 @@ fn hides_last_truncation(image: &MetadataImage, record: &MetadataRecord) -> bool
     else {
         return false;
     };
-    image.topics.partition(*topic_id, *partition).is_some_and(|p| {
-        p.truncation.is_some_and(|last| last.offset < truncation.offset)
-            && p.replicas.iter().any(|replica| !p.isr.contains(replica))
-    })
+    image
+        .topics
+        .partition(*topic_id, *partition)
+        .is_some_and(|p| {
+            p.truncation
+                .is_some_and(|last| last.offset < truncation.offset)
+                && p.replicas.iter().any(|replica| !p.isr.contains(replica))
+        })
 }
 
 fn truncate(

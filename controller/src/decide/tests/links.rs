@@ -112,14 +112,18 @@ fn a_truncation_replaces_one_at_a_lower_offset_only_if_all_replicas_are_in_the_i
             leader_epoch: p.leader_epoch,
             partition_epoch: PartitionEpoch(p.partition_epoch.0 + 1),
         };
-        cluster.image.apply(&MetadataRecord::PartitionChange(change));
+        cluster
+            .image
+            .apply(&MetadataRecord::PartitionChange(change));
     };
     // Returns whether the request is accepted, and the offset of the partition's truncation.
     let truncate = |cluster: &mut Cluster, offset: &str| {
         let link = ConfigResource::Group(format!("{STORED_PREFIX}l").into());
         let key: Arc<str> = format!("{TRUNCATE_PREFIX}{topic_id}.0").into();
         let ops = std::iter::once((key, ConfigOp::Set(offset.into())));
-        let result = cluster.alter(link, ConfigChange::Incremental(ops.collect())).1;
+        let result = cluster
+            .alter(link, ConfigChange::Incremental(ops.collect()))
+            .1;
         let p = cluster.image.topics.partition(topic_id, 0).unwrap();
         (result.is_ok(), p.truncation.unwrap().offset.0)
     };

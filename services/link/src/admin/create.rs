@@ -51,6 +51,10 @@ pub fn create(
     };
     let existing = examine(&mut clusters, &link, set_aside)?;
     refuse_diverged(&link, &existing, set_aside)?;
+    // A topic that would lose its tier is refused before anything has changed.
+    for topic in existing.iter().filter(|it| !it.objections.is_empty()) {
+        clusters.keeps(topic)?;
+    }
     detach_unmatched(clusters.here, &link)?;
     // The link would stop such a copy before it is truncated, and remember that.
     let is_diverged_copy = |it: &&Existing| it.is_copy && !it.objections.is_empty();

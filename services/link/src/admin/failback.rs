@@ -41,8 +41,6 @@ pub(super) struct Part {
     start: i64,
     /// The end of the log after a truncation. It is 0 if a diverged log keeps nothing.
     kept_to: i64,
-    /// The log start offset, if the source has removed records that this log still has.
-    older_from: Option<i64>,
     was_written: bool,
 }
 
@@ -83,15 +81,15 @@ impl ClusterPair<'_> {
                     ),
                 );
             }
-            let mut older_from = None;
+            let mut has_older = false;
             let mut objection = if index < count(&self.theirs) {
                 let theirs = fetch(self.source, &at, 0)?;
-                older_from = (start < theirs.log_start_offset.min(end)).then_some(start);
+                has_older = start < theirs.log_start_offset.min(end);
                 self.objection(&at, start..end, theirs)?
             } else {
                 Some((start, "the source has no such partition".to_owned()))
             };
-            if is_writable && older_from.is_some() && !self.can_truncate {
+            if is_writable && has_older && !self.can_truncate {
                 let why = "the source lacks the oldest records, which the topic keeps only after \
                     `ottla cluster upgrade --finalize`";
                 objection.get_or_insert_with(|| (end, why.to_owned()));
@@ -102,7 +100,6 @@ impl ClusterPair<'_> {
                 own_from,
                 start,
                 kept_to: if keeps_nothing { 0 } else { own_from },
-                older_from,
                 was_written: end > 0,
             });
             objections.extend(objection.map(|(_, why)| format!("{name}-{index}: {why}")));
@@ -232,14 +229,36 @@ impl ClusterPair<'_> {
         Ok(())
     }
 
-    /// Whether a diverged topic is truncated. Otherwise it is replaced. A topic cannot give up
-    /// partitions, and the registry never reads offsets again.
+    /// Whether a diverged topic is truncated. Otherwise it is replaced. Fails if that would delete
+    /// a tier that has older records.
     pub(super) fn keeps(&mut self, topic: &Existing) -> Outcome<bool> {
-        Ok(self.can_truncate
-            && topic.name != SCHEMAS_TOPIC
-            && topic.parts.len() <= self.theirs.topics[&topic.name].partitions.len()
-            && topic.parts.iter().any(|part| part.kept_to > 0)
-            && !self.has_compacted_tail(topic)?)
+        let name = &topic.name;
+        if topic.parts.iter().all(|part| part.kept_to == 0) {
+            return Ok(false);
+        }
+        let count = topic.parts.len();
+        let mut hint = "choose --topics that do not match it".to_owned();
+        let why = if !self.can_truncate {
+            hint = "run `ottla cluster upgrade --finalize` first".to_owned();
+            "a truncation needs feature level 2"
+        } else if count > self.theirs.topics[name].partitions.len() {
+            hint = format!("run `ottla topic alter {name} --partitions {count}` at the source");
+            "it has more partitions than the source's topic"
+        } else if name == SCHEMAS_TOPIC {
+            "the registry never reads offsets again"
+        } else if self.has_compacted_tail(topic)? {
+            "compaction has reached its diverging records"
+        } else {
+            return Ok(true);
+        };
+        let settings = settings_of(self.here, name)?;
+        let tiered = settings.get(follow::TIERED);
+        if tiered.is_none_or(|value| !value.eq_ignore_ascii_case("true")) {
+            return Ok(false);
+        }
+        let what = format!("topic \"{name}\" cannot be truncated, and would lose its tier");
+        let error = Error::new(Reason::LinkTopicDiverged, ErrorKind::Conflict, what);
+        Err(error.why(why).hint(hint))
     }
 
     /// Whether compaction may have removed older records because of the diverging ones. Only the
@@ -290,16 +309,12 @@ impl ClusterPair<'_> {
         Ok(())
     }
 
-    /// Moves all records that the source lacks to a new topic. The original topic is deleted last,
-    /// and the link creates it again.
+    /// Moves all records to a new topic. The original topic is deleted last, and the link creates
+    /// it again.
     pub(super) fn replace(&mut self, topic: &Existing, link: &str) -> Outcome {
         let name = &topic.name;
-        // A batch that is in both logs may have lost more records to the source's compaction.
-        let from: fn(&Part) -> i64 = match self.can_truncate && self.has_compacted_tail(topic)? {
-            true => |part| part.start,
-            false => |part| part.older_from.unwrap_or(part.own_from),
-        };
-        let aside = self.set_aside(topic, link, from)?;
+        // The source may have compacted any shared record, or may delete it before it is copied.
+        let aside = self.set_aside(topic, link, |part| part.start)?;
         keep_settings(self.here, name, link)?;
         // A deleted `_schemas` would be kept, and block the registry. Its records are safe in the
         // source and in the topic that was set aside.
@@ -312,10 +327,10 @@ impl ClusterPair<'_> {
         }
         self.report(topic, "is copied again from the start", &aside);
         for (index, part) in topic.parts.iter().enumerate() {
-            if from(part) < part.own_from {
+            if part.start < part.own_from {
                 self.here.log_notice(&format!(
                     "  {name}-{index}: the older offsets {} to {}, which the source may lack",
-                    from(part),
+                    part.start,
                     part.own_from - 1
                 ));
             }
