@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 const TOPICS: usize = 100;
 const PARTITIONS: i32 = 100;
 const TOTAL: usize = TOPICS * PARTITIONS as usize;
+const TOPICS_PER_PRODUCER: usize = 5;
 
 const RESIDENT_BEYOND_BASE_MAX: u64 = 64 << 20;
 const DESCRIPTORS_MAX: usize = 1_024;
@@ -56,21 +57,38 @@ fn create_all(bootstrap: &str) -> Result<()> {
 }
 
 /// Writes one batch to each partition, and checks that all are acknowledged.
+///
+/// librdkafka sends one request for each partition, and visits all partitions of the producer
+/// before each request. A single producer would therefore use more CPU time than the broker.
 fn write_all(bootstrap: &str) -> Result<()> {
+    let indexes: Vec<usize> = (0..TOPICS).collect();
+    let mut delivered = 0;
+    for topics in indexes.chunks(TOPICS_PER_PRODUCER) {
+        delivered += write_topics(bootstrap, topics)
+            .with_context(|| format!("topics {topics:?}, after {delivered} deliveries"))?;
+    }
+    ensure!(delivered == TOTAL, "{delivered} deliveries");
+    Ok(())
+}
+
+/// Writes one batch to each partition of `topics` with a new producer, and returns the number of
+/// acknowledgements. The timeout applies to these topics only, so it ends a write that has stalled
+/// but not one that advances slowly.
+fn write_topics(bootstrap: &str, topics: &[usize]) -> Result<usize> {
     let settings = [("acks", "all"), ("message.timeout.ms", "120000")];
     let producer = Producer::new(bootstrap, &settings)?;
-    for index in 0..TOPICS {
+    for &index in topics {
         let name = topic(index);
         for partition in 0..PARTITIONS {
             producer.send_value(&name, partition, value(index, partition).as_bytes())?;
         }
     }
-    producer.flush(Duration::from_secs(120))?;
+    let flushed = producer.flush(Duration::from_secs(120));
     let deliveries = producer.deliveries.all();
+    flushed.with_context(|| format!("this producer has {} delivery reports", deliveries.len()))?;
     let failed = deliveries.iter().find(|delivery| delivery.offset.is_err());
     ensure!(failed.is_none(), "not delivered: {failed:?}");
-    ensure!(deliveries.len() == TOTAL, "{} deliveries", deliveries.len());
-    Ok(())
+    Ok(deliveries.len())
 }
 
 /// Checks the first record of two partitions of each topic.
