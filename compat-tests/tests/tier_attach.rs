@@ -104,7 +104,19 @@ impl Site {
 
     /// Leaves the transaction open.
     fn transact(&self, numbers: Range<i64>) -> Result<ThreadedProducer<DefaultProducerContext>> {
-        let settings = [("transactional.id", "x"), ("batch.num.messages", "20")];
+        self.transact_as("x", numbers)
+    }
+
+    fn transact_as(
+        &self,
+        id: &str,
+        numbers: Range<i64>,
+    ) -> Result<ThreadedProducer<DefaultProducerContext>> {
+        let settings = [
+            ("transactional.id", id),
+            ("transaction.timeout.ms", "600000"),
+            ("batch.num.messages", "20"),
+        ];
         let producer: ThreadedProducer<DefaultProducerContext> =
             client::config(self.broker.bootstrap(), &settings).create()?;
         producer.init_transactions(TIMEOUT)?;
@@ -281,6 +293,7 @@ fn a_tier_without_backups_is_attached_unless_it_has_later_records() -> Result<()
     site.plans(&format!("--attach --at {time}"), "\"t\" is copied")?;
     let absent = "\"scratch\" is not in the archive";
     site.plans("--attach", absent)?;
+    site.plans("--topics .*", absent)?;
     site.refuses("backup restore --topics other|scratch", absent)?;
     ensure!(site.attach("")? > 4);
     site.has(400..2000)?;
@@ -292,6 +305,44 @@ fn a_tier_without_backups_is_attached_unless_it_has_later_records() -> Result<()
     site.run("backup take-over")?;
     ensure!(site.attach("")? > 4);
     site.has(400..2500)
+}
+
+#[test]
+fn a_second_loss_before_the_tail_is_uploaded_gives_no_part_of_a_transaction() -> Result<()> {
+    let archive = tempfile::tempdir()?;
+    let site = Site::first_excluding(&archive, "t")?;
+    site.run("topic create other -p 1")?;
+    // The third transaction makes the tier end inside the second, so the attached objects end
+    // inside the first.
+    let first = site.transact(0..400)?;
+    let second = site.transact_as("y", 400..410)?;
+    first.commit_transaction(TIMEOUT)?;
+    site.produce(410..800)?;
+    let third = site.transact_as("z", 800..810)?;
+    second.commit_transaction(TIMEOUT)?;
+    let has_first_marker = |root: &PathBuf| {
+        let bytes = std::fs::read(root).unwrap_or_default();
+        let root: serde_json::Value = serde_json::from_slice(&bytes).unwrap_or_default();
+        root["end"].as_i64() > Some(410)
+    };
+    until_true("the tier has the first marker", || {
+        Ok(files(archive.path(), "root").iter().any(has_first_marker))
+    })?;
+    // The restored topic gets these settings, and therefore uploads nothing.
+    site.run("topic config t --set remote.log.copy.disable=true --set local.retention.ms=-2")?;
+    site.wait_for_backup()?;
+    drop((first, second, third));
+
+    let site = site.lose()?;
+    site.run("backup take-over")?;
+    ensure!(site.attach("")? > 0);
+    site.wait_for_backup()?;
+
+    let site = site.lose()?;
+    site.run("backup take-over")?;
+    site.plans("--attach", "\"t\" is copied")?;
+    site.run("backup restore --attach")?;
+    site.has(0..0)
 }
 
 #[test]

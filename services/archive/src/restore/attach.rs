@@ -53,6 +53,9 @@ struct Prefix {
     /// They exist, and have no gap between them.
     entries: Vec<Entry>,
     epochs: EpochHistory,
+    /// The end of the lost tier if it has no backups. The marker of a transaction in `entries` may
+    /// lie anywhere below it.
+    unarchived_end: i64,
     /// Why records of the lost tier are copied although they are older than the restore time.
     remark: Option<String>,
 }
@@ -185,7 +188,7 @@ impl LostTiers {
             let Some(indexes) = source.indexes.get(&id) else {
                 source.notes.push(format!(
                     "\"{name}\" is copied: it has no backups, and its tier has later records or \
-                     no index"
+                     no complete index"
                 ));
                 continue;
             };

@@ -91,6 +91,7 @@ pub(super) fn unarchived_prefix(
         last_version: index_names(catalog, of)?.first().map_or(0, |it| it.version),
         entries,
         epochs: root.epoch_history(),
+        unarchived_end: root.end,
         remark,
     })
 }

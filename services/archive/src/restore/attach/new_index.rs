@@ -112,7 +112,8 @@ fn write_index(
         start,
         end,
         // No object of the lost cluster may ever count as a duplicate, because its backups need it.
-        complete_from: end,
+        // The root lists no open transactions, so it is incomplete until it has their markers.
+        complete_from: end.max(prefix.unarchived_end),
         size_bytes: entries.iter().map(Entry::size_bytes).sum(),
         objects: entries.len() as u64,
         pages: on_threads(&pages, AT_ONCE, || Ok(()), write_page)?,

@@ -122,12 +122,12 @@ impl Tiers {
         };
         for name in absent {
             let what = format!("\"{name}\" is not in the archive: the backups exclude it");
-            if request.topics.is_empty() {
-                source.notes.push(what);
-            } else {
+            if request.topics.iter().any(|it| spells_out(&it.0, name)) {
                 let error = Error::new(Reason::NoBackupAtTime, ErrorKind::NotFound, what);
                 let hint = "skip that topic with --exclude to restore the rest";
                 source.obstacles.push(error.hint(hint));
+            } else {
+                source.notes.push(what);
             }
         }
         // The newest backup does not limit a tier, whose later records have no other copy.
@@ -199,6 +199,14 @@ impl Tiers {
     }
 }
 
+/// Whether a pattern, or one of its alternatives, is the name itself.
+fn spells_out(pattern: &str, name: &str) -> bool {
+    let plain = pattern
+        .replace("(?:", "")
+        .replace(['\\', '^', '$', '(', ')'], "");
+    plain.split('|').any(|alternative| alternative == name)
+}
+
 fn with_ids(error: Error, ids: &BTreeSet<TopicId>) -> Error {
     if ids.is_empty() {
         return error;
@@ -233,7 +241,7 @@ fn partition_count(catalog: &Catalog, top: &str, id: TopicId) -> Outcome<i32> {
     Ok(last.map_or(0, |last| last + 1))
 }
 
-/// Also returns the index if the log has all that the tier has.
+/// Also returns the index if it can be attached, and the log has all that the tier has.
 fn read_log(
     catalog: &Catalog,
     of: (TopicId, i32),
@@ -246,6 +254,9 @@ fn read_log(
         Some((root, entries)) => of_index(of, root, entries),
         None => of_objects(catalog, of, &branches)?,
     };
+    // An attached tier that has not uploaded its tail again may end inside a transaction that its
+    // root does not list. Only a copy finds that transaction, and aborts it.
+    index = index.filter(|(root, _)| root.complete_from <= root.end);
     if log.offsets.is_empty() {
         index.get_or_insert_default();
     }
@@ -376,4 +387,19 @@ fn end_at(catalog: &Catalog, log: &Log, time_ms: i64) -> Outcome<i64> {
         }
     }
     Ok(end)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wildcard_does_not_spell_out_a_name() {
+        for pattern in ["a.b", r"a\.b", "x|a.b", "^(?:a.b|x)$"] {
+            assert!(spells_out(pattern, "a.b"), "{pattern}");
+        }
+        for pattern in [".*", "a.*", "x|a.+", "a.b.*"] {
+            assert!(!spells_out(pattern, "a.b"), "{pattern}");
+        }
+    }
 }
