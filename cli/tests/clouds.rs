@@ -25,10 +25,9 @@ fn tiers_backs_up_and_restores(cloud: &Cloud) {
         String::from_utf8(output.stdout).unwrap()
     };
     ottla("topic create t -p 1 -c remote.storage.enable=true -c local.retention.ms=1000");
-    let first_segment = folder.path().join(format!("t-0/{:020}.log", 0));
-    until(|| first_segment.exists());
+    let has_segment = |base: u64| folder.path().join(format!("t-0/{base:020}.log")).exists();
     ottla("produce t cold");
-    until(|| !first_segment.exists());
+    until(|| has_segment(1) && !has_segment(0));
     assert_eq!(ottla("consume t -e -f %v"), "cold");
 
     let archive = format!("{} --archive-option {secret}", cloud.url);
