@@ -131,21 +131,23 @@ impl ClusterPair<'_> {
         // Records that cannot be compared are set aside like those that differ, unless the source
         // has removed their offsets. Those are the history that only this cluster keeps.
         if let Some(unproven) = diverged_at {
+            let unproven = unproven.max(ours.start);
             let mut from = theirs.log_start_offset.min(end);
-            if unproven.max(ours.start) < from && from < end {
+            if unproven < from && from < end {
                 let first = fetch_some(self.here, at, from)?.headers().next();
                 from = first.map_or(from, |batch| from.min(batch.base_offset.0));
             }
-            let shared = ours.start..from.max(unproven).max(ours.start);
+            let shared = ours.start..from.max(unproven);
             let from = first_open_transaction_offset(self.here, at, shared)?;
             let mut why = Vec::new();
             if from < end {
                 why.push(format!("offsets {from} to {} are only here", end - 1));
             }
-            if unproven.max(ours.start) < from {
+            if unproven < from {
                 why.push(format!(
-                    "the source has removed the offsets below {from}, so the records there cannot \
-                     be compared"
+                    "offsets {unproven} to {} cannot be compared, because the source has removed \
+                     them",
+                    from - 1
                 ));
             }
             return Ok(Some((from, why.join("; "))));
