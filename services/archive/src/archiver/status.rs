@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use ottla_platform::now;
 use ottla_protocol::types::TopicId;
 use ottla_service::{Board, CopyKind, Loss, Reporter};
+use ottla_store::owner::Standing;
 
 use super::View;
 use crate::format::Manifest;
@@ -20,6 +21,9 @@ pub(super) struct Status {
     /// The time of each archived topic's newest backup, and since when this broker has known it.
     /// Deadlines count from the latter, so a start, a new topic or another clock makes none pass.
     backups: BTreeMap<TopicId, (i64, Instant)>,
+    /// Since when the broker has waited for the owner's job. If the store hangs, that job hangs
+    /// while the polls go on, so they must not renew the deadline of a cluster without topics.
+    waiting_since: Option<Instant>,
     interval: Duration,
     first_copy_ms: i64,
     /// It is named for the topic that is due first.
@@ -32,6 +36,7 @@ impl Status {
         Status {
             board: board.clone(),
             backups: BTreeMap::new(),
+            waiting_since: None,
             interval: Duration::ZERO,
             first_copy_ms: 0,
             _overdue: None,
@@ -42,6 +47,7 @@ impl Status {
     /// A broker that is not part of its cluster does not read the archive, so it has no deadline.
     pub(super) fn suspend(&mut self) {
         self._overdue = None;
+        self.waiting_since = None;
         self.backups.clear();
     }
 
@@ -49,7 +55,10 @@ impl Status {
         let now = now();
         if std::mem::replace(&mut self.interval, view.interval) != view.interval {
             self.backups.clear();
+            self.waiting_since = None;
         }
+        let is_waiting = view.standing == Standing::Unknown;
+        self.waiting_since = is_waiting.then_some(self.waiting_since.unwrap_or(now));
         // A first copy excuses only the topics that have no backup. The others are getting old.
         if first_copy_ms > self.first_copy_ms {
             self.first_copy_ms = first_copy_ms;
@@ -57,7 +66,7 @@ impl Status {
         }
         let times = BTreeMap::from_iter(backup.topics.iter().map(|it| (it.id, it.until_ms)));
         let before = std::mem::take(&mut self.backups);
-        let mut oldest = (now, "");
+        let mut oldest = (self.waiting_since.unwrap_or(now), "");
         for topic in view.partitions.iter().filter(|one| one.partition == 0) {
             let id = topic.topic_id;
             let time_ms = times.get(&id).copied().unwrap_or(0);
@@ -156,6 +165,21 @@ mod tests {
         assert_eq!(overdue(&board, due), ["b"]);
         status.update(&view(&["a", "c"]), &backup(&[("a", 2), ("b", 1)]), 0);
         assert_eq!(overdue(&board, due), [""; 0]);
+    }
+
+    #[test]
+    fn a_cluster_without_topics_becomes_overdue_only_while_it_waits_for_its_standing() {
+        let board = Board::default();
+        let mut status = Status::new(&board);
+        let is_overdue_after = |standing| {
+            let due = between() + ALLOWED;
+            let mut view = view(&[]);
+            view.standing = standing;
+            status.update(&view, &backup(&[]), 0);
+            !overdue(&board, due).is_empty()
+        };
+        let standings = [Standing::Unknown, Standing::Unknown, Standing::Unowned];
+        assert_eq!(standings.map(is_overdue_after), [false, true, false]);
     }
 
     #[test]
