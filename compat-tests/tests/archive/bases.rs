@@ -69,7 +69,9 @@ fn the_backups_of_an_idle_partition_move_to_the_generation_that_a_repair_begins(
     let first = objects();
     client::change(b, "t", 0, "a")?;
     until_true("the tombstone expires", || {
-        ottla(&format!("topic compact t -b {b}"))?;
+        // As in Kafka, a later round removes the tombstone, and a round needs new records.
+        client::change(b, "t", 0, "b=2")?;
+        ottla(&format!("topic compact t --wait -b {b}"))?;
         Ok(client::read_to_end(b, "t", 0, &[])?.len() == 1)
     })?;
     until_true("the tombstone is archived", || Ok(get("a").is_err()))?;
