@@ -106,7 +106,7 @@ fn an_archive_that_has_missed_records_is_not_sound_until_their_times_are_pruned(
         put c=2 d=3 e=4; ottla topic trim t --before 4 --yes
         says 0 't-0: offsets 2 to 3 were removed before' create
         missed() { says 8 'E2064.*missed records in 1 place' verify; sed -n /sound/p said | is ''; }
-        missed; create
+        missed; says 8 'a prune of those times ends this' verify; create
         says 0 'removed 2 backups' ottla backup prune a --keep $keep
         missed; found | is 't:2-3:removed'
         ottla backup prune a --keep 0s; says 0 'is sound' verify"#;

@@ -1493,6 +1493,53 @@ fn a_failback_truncates_the_tier_and_keeps_older_records_and_settings() -> Resul
 }
 
 #[test]
+fn a_failback_has_no_gap_where_the_source_has_removed_only_copied_records() -> Result<()> {
+    let (old, new) = (Broker::start_ours(quick)?, Broker::start_ours(quick)?);
+    let (a, b) = (old.bootstrap(), new.bootstrap());
+    let topics = ["clean", "tail", "torn"];
+    for topic in topics {
+        ottla(
+            a,
+            &format!("topic create {topic} -p 1; produce {topic} shared"),
+        )?;
+    }
+    let link = "--topics clean|tail|torn";
+    ottla(
+        b,
+        &format!("link create out --from {a} {link}; link promote out"),
+    )?;
+    ottla(a, "produce tail late; produce torn late")?;
+    // The old source has another record at the offset of this one, so it does miss a record.
+    ottla(b, "produce torn removed")?;
+    for (topic, start) in topics.into_iter().zip([1, 1, 2]) {
+        ottla(b, &format!("topic trim {topic} --before {start} --yes"))?;
+        ottla(b, &format!("produce {topic} newer"))?;
+    }
+
+    let back = format!("link create back --from {b} {link}");
+    refused(a, &back, "keeps those that cannot be compared")?;
+    let said = attempt(a, &format!("{back} --set-aside"))?.all();
+    ensure!(
+        said.contains("aside in topic \"set-aside-1.tail\""),
+        "{said}"
+    );
+    for topic in topics {
+        soon_says(a, &format!("consume {topic} -e"), "newer")?;
+    }
+    assert_eq!(values(a, "tail")?, "shared newer");
+    eventually(|| {
+        let found = gaps(a, "back")?;
+        ensure!(found == ["torn 0..2"], "{found:?}");
+        Ok(())
+    })?;
+
+    let archive = tempfile::tempdir()?;
+    let archive = archive.path().display();
+    attempt(a, &format!("backup create {archive}"))?;
+    refused(a, &format!("backup verify {archive}"), "keep the backups")
+}
+
+#[test]
 fn a_failback_brings_back_the_values_that_diverging_records_have_compacted_away() -> Result<()> {
     let old = Broker::start_ours(|it| quick(it).with("log.cleaner.backoff.ms", 100))?;
     let new = Broker::start_ours(quick)?;
@@ -1538,7 +1585,15 @@ fn a_failback_sets_a_wider_topic_aside_whole_and_refuses_to_delete_a_tier() -> R
         let lines = format!("produce {topic} late; topic alter {topic} --partitions 2");
         ottla(a, &lines)?;
     }
-    let back = format!("link create back --from {b} --topics s|t --set-aside");
+    let back = format!("link create back --from {b} --topics s|t");
+    refused(a, &back, "would move all records out of topic \"s\"")?;
+    refused(
+        a,
+        &back,
+        "in place, run `ottla topic alter s --partitions 2`",
+    )?;
+    refused(a, &back, "would refuse to delete the tier of topic \"t\"")?;
+    let back = format!("{back} --set-aside");
     refused(a, &back, "ottla topic alter t --partitions 2")?;
     ensure!(!ottla(a, "topic list")?.contains("set-aside"));
 

@@ -36,6 +36,8 @@ pub struct Finding {
     pub cause: Cause,
     /// False for records that the archive was never expected to have.
     pub is_failure: bool,
+    /// Whether only earlier times need the records, and no later backup reports them again.
+    pub ends_with_prune: bool,
     pub detail: String,
 }
 
@@ -67,8 +69,10 @@ impl Report {
         }
         let what = format!("{url} has missed records in {places}");
         let error = Error::new(Reason::ArchiveMissedRecords, ErrorKind::Corrupt, what);
-        Err(error
-            .hint("the times that need them cannot be restored; a prune of those times ends this"))
+        Err(error.hint(match failures().all(|one| one.ends_with_prune) {
+            true => "the times that need them cannot be restored; a prune of those times ends this",
+            false => "keep the backups: this lasts while the newest one lacks records of a topic",
+        }))
     }
 }
 
@@ -227,6 +231,7 @@ fn verify_once(
                     place: Some((topic.clone(), partition, hole.offsets)),
                     cause: hole.cause,
                     is_failure,
+                    ends_with_prune: !is_lacking,
                 });
             }
         }
@@ -236,6 +241,7 @@ fn verify_once(
                     .records
                     .map(|(_, offsets)| (topic.clone(), partition, offsets)),
                 cause: lack.cause,
+                ends_with_prune: false,
                 is_failure: true,
                 detail: format!("{}, and the tiered log needs it", lack.flaw),
             }
@@ -243,6 +249,8 @@ fn verify_once(
     }
     report.findings.extend(missed.into_iter().map(|it| Finding {
         detail: it.to_string(),
+        // Each backup records a link's gap again, until the log starts after it.
+        ends_with_prune: it.cause != MissedCause::Link,
         place: Some((it.topic, it.partition, it.offsets)),
         cause: Cause::Removed,
         is_failure: true,
@@ -277,6 +285,7 @@ fn note_ended_topics(newest: &Manifest, wanted: &dyn Fn(&str) -> bool, report: &
             place: None,
             cause: Cause::Removed,
             is_failure: true,
+            ends_with_prune: false,
             detail: format!("the log of {name} was truncated; the next backup copies it again"),
         });
     }
@@ -339,6 +348,7 @@ fn read_manifests(
         place: None,
         cause: Cause::Damaged,
         is_failure: true,
+        ends_with_prune: false,
         detail,
     };
     report

@@ -50,7 +50,7 @@ pub fn create(
         theirs,
     };
     let existing = examine(&mut clusters, &link, set_aside)?;
-    refuse_diverged(&link, &existing, set_aside)?;
+    refuse_diverged(&mut clusters, &link, &existing, set_aside)?;
     // A topic that would lose its tier is refused before anything has changed.
     for topic in existing.iter().filter(|it| !it.objections.is_empty()) {
         clusters.keeps(topic)?;
@@ -102,14 +102,25 @@ fn await_copy(here: &mut Cluster, link: &str, topic: &str) -> Outcome {
 }
 
 /// Fails if a topic has diverged and may not be set aside.
-fn refuse_diverged(link: &Link, existing: &[Existing], set_aside: bool) -> Outcome {
+fn refuse_diverged(
+    clusters: &mut ClusterPair<'_>,
+    link: &Link,
+    existing: &[Existing],
+    set_aside: bool,
+) -> Outcome {
     protect_schemas(link, existing)?;
-    let objections = Vec::from_iter(existing.iter().flat_map(|one| one.objections.clone()));
+    let mut objections = Vec::from_iter(existing.iter().flat_map(|one| one.objections.clone()));
     if objections.is_empty() || set_aside {
         return Ok(());
     }
+    for topic in existing.iter().filter(|it| !it.objections.is_empty()) {
+        objections.extend(clusters.forecast(topic)?);
+    }
+    let hint = "exclude the topic from --topics, or add --set-aside to move the records that are \
+        only here to another topic; a truncated topic keeps those that cannot be compared";
     let what = "topics in this cluster have the same names as the source's, but different records";
-    Err(Error::new(Reason::LinkTopicDiverged, ErrorKind::Conflict, what).why(objections.join("\n")))
+    let error = Error::new(Reason::LinkTopicDiverged, ErrorKind::Conflict, what);
+    Err(error.why(objections.join("\n")).hint(hint))
 }
 
 /// Fails if the link would replace the schemas of this cluster without naming their topic. Records
@@ -222,7 +233,7 @@ fn begin(
         if topic.objections.is_empty() && !topic.parts.is_empty() && !topic.is_copy {
             again = clusters.freeze(topic, &link.name)?;
         }
-        if let Err(error) = refuse_diverged(link, again.as_slice(), set_aside) {
+        if let Err(error) = refuse_diverged(clusters, link, again.as_slice(), set_aside) {
             clusters.here.log_notice(&format!(
                 "topic \"{}\" has changed since it was compared, and stays read-only; `ottla link \
                  promote {}+new --now` makes it writable",

@@ -21,7 +21,7 @@ use ottla_protocol::types::{Offset, TopicId};
 use super::stored::{self, set_mark, timed_out};
 use super::truncate;
 use crate::compare::{Batch, batches, divergence};
-use crate::definition::Keys;
+use crate::definition::{CHECKED_PREFIX, Keys};
 use crate::follow;
 use crate::layout::{Layout, Topic};
 
@@ -235,32 +235,84 @@ impl ClusterPair<'_> {
     /// a tier that has older records.
     pub(super) fn keeps(&mut self, topic: &Existing) -> Outcome<bool> {
         let name = &topic.name;
-        if topic.parts.iter().all(|part| part.kept_to == 0) {
-            return Ok(false);
-        }
-        let count = topic.parts.len();
-        let mut hint = "choose --topics that do not match it".to_owned();
-        let why = if !self.can_truncate {
-            hint = "run `ottla cluster upgrade --finalize` first".to_owned();
-            "a truncation needs feature level 2"
-        } else if count > self.theirs.topics[name].partitions.len() {
-            hint = format!("run `ottla topic alter {name} --partitions {count}` at the source");
-            "it has more partitions than the source's topic"
-        } else if name == SCHEMAS_TOPIC {
-            "the registry never reads offsets again"
-        } else if self.has_compacted_tail(topic)? {
-            "compaction has reached its diverging records"
-        } else {
-            return Ok(true);
+        let Some((why, step)) = self.obstacle(topic)? else {
+            return Ok(topic.parts.iter().any(|part| part.kept_to > 0));
         };
-        let settings = settings_of(self.here, name)?;
-        let tiered = settings.get(follow::TIERED);
-        if tiered.is_none_or(|value| !value.eq_ignore_ascii_case("true")) {
+        if !is_tiered(self.here, name)? {
             return Ok(false);
         }
         let what = format!("topic \"{name}\" cannot be truncated, and would lose its tier");
+        let hint = step.unwrap_or_else(|| "choose --topics that do not match it".to_owned());
         let error = Error::new(Reason::LinkTopicDiverged, ErrorKind::Conflict, what);
         Err(error.why(why).hint(hint))
+    }
+
+    /// Says what `--set-aside` would do with a diverged topic that cannot keep its older records.
+    pub(super) fn forecast(&mut self, topic: &Existing) -> Outcome<Option<String>> {
+        let name = &topic.name;
+        let Some((why, step)) = self.obstacle(topic)? else {
+            return Ok(None);
+        };
+        let outcome = match is_tiered(self.here, name)? {
+            true => "refuse to delete the tier of",
+            false => "move all records out of",
+        };
+        let mut text = format!("--set-aside would {outcome} topic \"{name}\", because {why}");
+        if let Some(step) = step {
+            text = format!("{text}; to continue in place, {step}");
+        }
+        Ok(Some(text))
+    }
+
+    /// Returns why a topic with records to keep cannot be truncated, and the step that allows it.
+    fn obstacle(&mut self, topic: &Existing) -> Outcome<Option<(&'static str, Option<String>)>> {
+        let name = &topic.name;
+        let count = topic.parts.len();
+        Ok(if topic.parts.iter().all(|part| part.kept_to == 0) {
+            None
+        } else if !self.can_truncate {
+            let step = "run `ottla cluster upgrade --finalize` first".to_owned();
+            Some(("a truncation needs feature level 2", Some(step)))
+        } else if count > self.theirs.topics[name].partitions.len() {
+            let step = format!("run `ottla topic alter {name} --partitions {count}` at the source");
+            Some(("it has more partitions than the source's topic", Some(step)))
+        } else if name == SCHEMAS_TOPIC {
+            Some(("the registry never reads offsets again", None))
+        } else if self.has_compacted_tail(topic)? {
+            Some(("compaction has reached its diverging records", None))
+        } else {
+            None
+        })
+    }
+
+    /// Stores a first check for each partition that keeps exactly the offsets which the source has
+    /// removed, if the source had copied the last of them. The source has then written no record of
+    /// its own there. The link could compare nothing, and would report those offsets as a gap.
+    fn store_checks(&mut self, topic: &Existing, link: &str) -> Outcome {
+        let name = &topic.name;
+        let theirs = &self.theirs.topics[name];
+        for (index, part) in (0..).zip(&topic.parts) {
+            let at = (name.clone(), index);
+            let Some(leader) = self.theirs.leader(&at).filter(|_| part.kept_to > 0) else {
+                continue;
+            };
+            let bounds = ask(self.source, &at, |source, leaders| {
+                let bounds = match leaders.get(&at) {
+                    Some(broker) => bounds_of(source, *broker, theirs.id, index),
+                    None => Err(uncommitted(&at)),
+                };
+                [(at.clone(), bounds)].into()
+            })?;
+            let last = bounds
+                .filter(|bounds| !bounds.is_mirror && bounds.log_start == part.kept_to)
+                .and_then(|bounds| bounds.epoch_before_start);
+            if let Some(last) = last.filter(|epoch| epoch.is_of_mirror()) {
+                let key = format!("{CHECKED_PREFIX}{}.{index}", self.ours.topics[name].id);
+                let value = format!("{},{},{}", leader.epoch, part.kept_to, last.0);
+                stored::change(self.here, link, [(key, Some(value))])?;
+            }
+        }
+        Ok(())
     }
 
     /// Whether compaction may have removed older records because of the diverging ones. Only the
@@ -283,6 +335,9 @@ impl ClusterPair<'_> {
     /// Moves the topic's diverging records to a new topic, and removes them from its logs.
     pub(super) fn truncate(&mut self, topic: &Existing, link: &str) -> Outcome {
         let name = &topic.name;
+        if !topic.is_copy {
+            self.store_checks(topic, link)?;
+        }
         let aside = self.set_aside(topic, link, |part| part.own_from)?;
         let mut ends = BTreeMap::new();
         for (index, part) in (0..).zip(&topic.parts) {
@@ -379,6 +434,10 @@ impl ClusterPair<'_> {
         // A user who is not allowed to write to copies fails here, while the topic is still
         // unchanged.
         end_of(self.here, &(aside.clone(), 0))?;
+        // A run that is interrupted after the truncation is the only one that knows this name.
+        self.here.log_notice(&format!(
+            "setting records of topic \"{name}\" aside in topic \"{aside}\""
+        ));
         self.make_read_only(topic, link)?;
         for (index, part) in (0..).zip(&topic.parts) {
             copy(
@@ -403,6 +462,12 @@ fn keep_settings(here: &mut Cluster, name: &str, link: &str) -> Outcome {
         serde_json::to_string(&settings).ok(),
     );
     stored::change(here, link, [kept])
+}
+
+fn is_tiered(here: &mut Cluster, name: &str) -> Outcome<bool> {
+    let settings = settings_of(here, name)?;
+    let tiered = settings.get(follow::TIERED);
+    Ok(tiered.is_some_and(|value| value.eq_ignore_ascii_case("true")))
 }
 
 /// Returns the settings made on the topic itself.
