@@ -1652,6 +1652,52 @@ fn a_copy_is_tiered_like_its_source_and_keeps_a_key_that_equals_the_sources() ->
 }
 
 #[test]
+fn a_standby_follows_its_source_again_after_a_failback() -> Result<()> {
+    let (east, west) = (Broker::start_ours(quick)?, Broker::start_ours(quick)?);
+    let (a, b) = (east.bootstrap(), west.bootstrap());
+    ottla(a, "topic create t -p 1; produce t 1")?;
+    let out = format!("link create out --from {a} --topics t");
+    ottla(b, &format!("{out}; link promote out; link delete out"))?;
+    let back = format!("link create back --from {b} --topics t; link promote back");
+    ottla(a, &back)?;
+    ottla(b, &out)?;
+    ottla(a, "topic config t --set retention.ms=987654321")?;
+    soon_says(b, "topic config t", "987654321")?;
+
+    ottla(b, "topic config t --set retention.ms=123456789")?;
+    let follow = "topic config t --reset ottla.mirror.own.keys";
+    soon_says(b, "link status out", follow)?;
+    ottla(b, follow)?;
+    soon_says(b, "topic config t", "987654321")
+}
+
+#[test]
+fn a_restart_does_not_reset_the_lag_in_seconds() -> Result<()> {
+    let data = tempfile::tempdir()?;
+    let source = Broker::start_ours(quick)?;
+    let copy = Broker::start(quick(Settings::new(data.path())?))?;
+    let (a, b) = (source.bootstrap(), &copy.bootstrap().to_owned());
+    ottla(a, "topic create t -p 1; produce t 1")?;
+    ottla(b, &format!("link create l --from {a} --topics t"))?;
+    soon_equal(a, b, "t")?;
+    ottla(b, "link pause l")?;
+    ottla(a, "produce t 2")?;
+    let seconds = || {
+        let status = json(b, "link status l")?;
+        ensure!(status["lag"] == 1, "{status}");
+        status["lag_seconds"].as_f64().context("no lag in seconds")
+    };
+    let before = eventually(|| {
+        let lag = seconds()?;
+        ensure!(lag >= 4.0);
+        Ok(lag)
+    })?;
+    let _copy = Broker::start(copy.stop()?)?;
+    assert!(eventually(seconds)? >= before);
+    Ok(())
+}
+
+#[test]
 fn a_failback_compares_the_records_above_the_high_watermark_too() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let mut old = Cluster::start(folder.path(), 3)?;

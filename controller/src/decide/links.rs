@@ -23,18 +23,19 @@ fn is_copy(configs: &Configs) -> bool {
 }
 
 /// Adds the keys that a user sets on a copy to its own keys, and removes those that a user resets.
-/// A link may not have seen the latest own keys, so its changes to them are dropped.
+/// A link may not have seen the latest own keys, so its changes to them are dropped. The list
+/// outlasts a promotion, so that a later link can tell these keys from the copied ones.
 pub(super) fn note_own_keys(
     image: &MetadataImage,
     alteration: &ConfigAlteration,
     target: &mut Configs,
 ) {
     let current = image.configs.of(&alteration.resource);
-    let Some(listed) = current.get(OWN_KEYS).filter(|_| is_copy(current)) else {
+    let Some(listed) = current.get(OWN_KEYS) else {
         return;
     };
-    if !is_copy(target) {
-        target.remove(OWN_KEYS);
+    // A failback sets a new list, and a user may remove the list of an ordinary topic.
+    if !is_copy(current) && (is_copy(target) || !target.contains_key(OWN_KEYS)) {
         return;
     }
     let (named, listed): (Vec<Arc<str>>, _) = match &alteration.change {

@@ -20,7 +20,7 @@ use ottla_link::gaps;
 use ottla_link::layout::LocalTopic;
 use ottla_link::report::Progress;
 use ottla_link::run::{Links, Node};
-use ottla_protocol::types::{BrokerId, TopicId};
+use ottla_protocol::types::{BrokerId, Offset, TopicId};
 use ottla_service::Board;
 
 use crate::local_broker::{LocalBroker, TIMEOUT};
@@ -152,6 +152,14 @@ impl Node for Host {
         let topic = self.local.get()?.replicas.partitions.topic_by_id(topic)?;
         let marks = topic.partition(partition)?.marks();
         Some(marks.map_or(0, |marks| marks.log_start_offset.0))
+    }
+
+    fn last_append_ms(&self, topic: TopicId, partition: i32) -> Option<i64> {
+        let topic = self.local.get()?.replicas.partitions.topic_by_id(topic)?;
+        let replica = topic.partition(partition)?;
+        let end = replica.marks().ok()?.high_watermark.0;
+        let last = (end > 0).then_some(Offset(end - 1))?;
+        replica.append_times(&[last]).ok()?.pop()?
     }
 
     fn accepts_config(&self, key: &str, value: &str) -> bool {

@@ -9,6 +9,7 @@ use crate::definition::Keys;
 
 pub(crate) const TIERED: &str = "remote.storage.enable";
 const POLICY: &str = "cleanup.policy";
+const RETENTION: [&str; 2] = ["retention.bytes", "retention.ms"];
 /// The settings that a copy takes from a tiered source, if this cluster has a tier.
 pub(crate) const TIERING: [&str; 3] = [TIERED, "local.retention.bytes", "local.retention.ms"];
 
@@ -75,8 +76,62 @@ pub fn own(here: &Keys, record: &str) -> String {
     Vec::from_iter(own).join(",")
 }
 
-/// Returns the own keys of an ordinary topic that becomes a copy: all that it has. One that has had
-/// records also keeps its defaults.
+/// Returns the own keys of a promoted copy that becomes a copy again: those that a user has chosen.
+/// It also keeps its retention if following would remove records, because it `has_older` ones than
+/// its source, or because the source's settings keep less.
+pub fn own_again(listed: &str, here: &Keys, source: &Keys, has_older: bool) -> String {
+    let keeps_more = |key: &&str| {
+        let theirs = limit(source, key).unwrap_or(0);
+        limit(here, key).unwrap_or(i64::MAX) > theirs
+    };
+    let would_compact = is_compacting(source.get(POLICY)) && !is_compacting(here.get(POLICY));
+    let mut own = BTreeSet::from_iter(own_keys(listed));
+    if has_older || would_compact || RETENTION.iter().any(keeps_more) {
+        own.extend(RETENTION);
+    }
+    Vec::from_iter(own).join(",")
+}
+
+/// Returns the limit that a retention key has in effect, or `None` if the key is not set.
+fn limit(settings: &Keys, key: &str) -> Option<i64> {
+    if !is_deleting(settings.get(POLICY)) {
+        return Some(i64::MAX);
+    }
+    let value: i64 = settings.get(key)?.parse().ok()?;
+    Some(if value < 0 { i64::MAX } else { value })
+}
+
+/// Returns a note if the own retention of a copy removes records that its source keeps.
+pub fn shorter_retention(name: &str, here: &Keys, wanted: &Keys, own: &str) -> Option<String> {
+    let raise = |key: &&str| {
+        let (ours, theirs) = (limit(here, key)?, limit(wanted, key)?);
+        let value = if theirs == i64::MAX { -1 } else { theirs };
+        (is_kept(own, key) && ours < theirs).then(|| format!(" --set {key}={value}"))
+    };
+    let raised = String::from_iter(RETENTION.iter().filter_map(raise));
+    if raised.is_empty() {
+        return None;
+    }
+    let mut note = format!(
+        "topic \"{name}\" has its own retention, which is shorter than the source's; `ottla topic \
+         config {name}{raised}` raises it"
+    );
+    if here.contains_key(OWN_KEYS) {
+        let others = own_keys(own).filter(|key| !key.starts_with("retention."));
+        let change = match Vec::from_iter(others).join(",") {
+            none if none.is_empty() => format!("--reset {OWN_KEYS}"),
+            some => format!("--set {OWN_KEYS}={some:.2000}"),
+        };
+        note += &format!(
+            "; `ottla topic config {name} {change}` makes it follow the source, and deletes the \
+             records that the source has deleted"
+        );
+    }
+    Some(note)
+}
+
+/// Returns the own keys of a topic that becomes a copy for the first time: all that it has. One
+/// that has had records also keeps its defaults.
 pub fn own_at_failback(here: &Keys, was_written: bool) -> String {
     let defaults = EFFECTIVE.into_iter().chain([TIERED]);
     let mut own = BTreeSet::from_iter(defaults.filter(|_| was_written));
@@ -117,6 +172,10 @@ fn is_compacting(policy: Option<&String>) -> bool {
     policy.is_some_and(|policy| policy.contains("compact"))
 }
 
+fn is_deleting(policy: Option<&String>) -> bool {
+    policy.is_none_or(|policy| policy.contains("delete"))
+}
+
 fn after<'a>(here: &'a Keys, changed: &'a Changed, key: &str) -> Option<&'a String> {
     changed
         .get(key)
@@ -139,6 +198,15 @@ pub fn changes(here: &Keys, wanted: &Keys, own: &str) -> Changed {
     if is_tiered && is_compacting(after(here, &changed, POLICY)) {
         changed.remove(POLICY);
     }
+    // The source does not apply its retention, so a copy with another policy must not either.
+    if !is_deleting(wanted.get(POLICY)) && is_deleting(after(here, &changed, POLICY)) {
+        for key in RETENTION.into_iter().filter(|key| !is_kept(own, key)) {
+            changed.remove(key);
+            if here.get(key).is_none_or(|value| value != "-1") {
+                changed.insert(key.to_owned(), Some("-1".to_owned()));
+            }
+        }
+    }
     let has_own_tiering = own_keys(own).any(|key| key.starts_with("remote."));
     if has_own_tiering || is_compacting(after(here, &changed, POLICY)) {
         changed.retain(|key, _| !TIERING.contains(&key.as_str()));
@@ -151,7 +219,7 @@ pub fn changes(here: &Keys, wanted: &Keys, own: &str) -> Changed {
 /// the brokers would refuse the change.
 fn fit_local_retention(here: &Keys, changed: &mut Changed, own: &str) {
     const AS_WHOLE_LOG: &str = "-2";
-    for whole_key in ["retention.bytes", "retention.ms"] {
+    for whole_key in RETENTION {
         let key = format!("local.{whole_key}");
         let number = |key: &str| after(here, changed, key)?.parse::<i64>().ok();
         let limits = number(&key).zip(number(whole_key).filter(|whole| *whole >= 0));

@@ -151,7 +151,7 @@ impl Layout {
             };
             let hint = format!(
                 "delete the copy, or keep it as an ordinary topic with `ottla topic config {} \
-                 --reset {MIRROR_OF}`",
+                 --reset {MIRROR_OF}` and create the link again with --topics that do not match it",
                 copy.name
             );
             Some(stopped(cause, hint))

@@ -99,8 +99,10 @@ pub struct Progress {
     /// The last failure, which may have been resolved since.
     #[serde(skip)]
     pub failure: Option<Box<Failure>>,
-    /// When this broker became the leader. The lag is measured from this time until more is known.
-    pub led_since_ms: i64,
+    /// When the copy's last record was appended, or else when the copy was created. A new leader
+    /// measures the lag from this time until it knows more.
+    #[serde(rename = "led_since_ms")]
+    pub since_ms: i64,
     /// The lag, computed by the broker's clock when the report is made.
     pub lag_ms: i64,
     pub health: Health,
@@ -184,7 +186,7 @@ impl Progress {
     }
 
     pub fn reported(&self, now_ms: i64) -> Progress {
-        let age_ms = (now_ms - self.as_of_ms.unwrap_or(self.led_since_ms)).max(0);
+        let age_ms = (now_ms - self.as_of_ms.unwrap_or(self.since_ms)).max(0);
         let is_outdated = self.answered_ms.is_none_or(|ms| now_ms - ms > CURRENT_MS);
         let is_whole = self.is_whole() && !is_outdated;
         Progress {

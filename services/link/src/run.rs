@@ -62,6 +62,9 @@ pub trait Node: Send + Sync {
     /// Returns `None` if this broker has no replica of the partition, and 0 if its log cannot be
     /// read.
     fn log_start_offset(&self, topic: TopicId, partition: i32) -> Option<i64>;
+    /// Returns when the last committed record of this broker's replica was appended, if that is
+    /// known. It may block on the disk.
+    fn last_append_ms(&self, topic: TopicId, partition: i32) -> Option<i64>;
     /// Returns whether this is a valid topic setting in this cluster.
     fn accepts_config(&self, key: &str, value: &str) -> bool;
     /// Returns whether the feature level allows [`ottla_protocol::link::OWN_KEYS`].

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use ottla_link::compare::{batches, divergence};
 use ottla_link::definition::{Keys, Link, mark};
-use ottla_link::follow::{changes, group_changes, is_followed, should_replace_offset};
+use ottla_link::follow::{self, changes, group_changes, is_followed, should_replace_offset};
 use ottla_link::gaps::{self, GAPS_MAX, Gap, Missed};
 use ottla_link::layout::{Layout, LocalTopic, Topic};
 use ottla_link::report::{Health, Progress};
@@ -98,14 +98,30 @@ fn settings_about_brokers_stay_each_clusters_own() {
     );
 }
 
+fn settings(text: &str) -> Keys {
+    let pairs = text.split(' ').filter_map(|pair| pair.split_once('='));
+    Keys::from_iter(pairs.map(|(key, value)| (key.to_owned(), value.to_owned())))
+}
+
+#[test]
+fn a_promoted_copy_follows_again_unless_that_removes_records() {
+    let here = settings("cleanup.policy=delete retention.bytes=-1 retention.ms=5 segment.ms=1");
+    let own = |source: &str, has_older| {
+        let source = settings(&format!("retention.bytes=-1 {source}"));
+        follow::own_again("segment.ms", &here, &source, has_older)
+    };
+    assert_eq!(own("retention.ms=5", false), "segment.ms");
+    assert_eq!(own("retention.ms=-1", false), "segment.ms");
+    let kept = "retention.bytes,retention.ms,segment.ms";
+    assert_eq!(own("retention.ms=5", true), kept);
+    assert_eq!(own("retention.ms=4", false), kept);
+    assert_eq!(own("retention.ms=5 cleanup.policy=compact", false), kept);
+}
+
 #[test]
 fn a_copy_follows_nothing_that_removes_the_history_that_it_keeps() {
-    let keys = |text: &str| {
-        let pairs = text.split(' ').filter_map(|pair| pair.split_once('='));
-        Keys::from_iter(pairs.map(|(key, value)| (key.to_owned(), value.to_owned())))
-    };
     let changed = |here: &str, wanted: &str, own: &str| {
-        let all = changes(&keys(here), &keys(wanted), own).into_iter();
+        let all = changes(&settings(here), &settings(wanted), own).into_iter();
         Vec::from_iter(all.map(|(key, value)| format!("{key}={}", value.unwrap()))).join(" ")
     };
     let short = "cleanup.policy=compact retention.bytes=9 retention.ms=5 segment.ms=1";
@@ -120,7 +136,13 @@ fn a_copy_follows_nothing_that_removes_the_history_that_it_keeps() {
     assert_eq!(changed("", &tiered, ""), tiered);
     assert_eq!(changed("", &tiered, "remote.storage.enable"), "");
     assert_eq!(changed("retention.ms=5", &tiered, "retention.ms"), on);
-    assert_eq!(changed(&tiered, "cleanup.policy=compact", ""), "");
+    let unlimited = "retention.bytes=-1 retention.ms=-1";
+    let compacted = "cleanup.policy=compact retention.ms=5";
+    assert_eq!(changed(&tiered, compacted, ""), unlimited);
+    assert_eq!(changed(&format!("{on} {unlimited}"), compacted, ""), "");
+    assert_eq!(changed("", compacted, "cleanup.policy"), unlimited);
+    let both = "cleanup.policy=compact,delete retention.ms=5";
+    assert_eq!(changed(on, both, ""), "retention.ms=5");
     let fitted = "local.retention.ms=-2 retention.ms=5";
     assert_eq!(changed(&tiered, "retention.ms=5", ""), fitted);
 }

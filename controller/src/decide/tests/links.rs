@@ -39,6 +39,9 @@ fn a_link_cannot_change_a_key_that_was_set_on_its_copy_until_it_is_reset() {
     configure(&mut cluster, &follow);
     assert_eq!(cluster.config("a", "retention.ms"), Some("5"));
     configure(&mut cluster, MIRROR_OF);
+    configure(&mut cluster, "segment.ms=8");
+    assert_eq!(cluster.config("a", OWN_KEYS), Some("segment.ms"));
+    configure(&mut cluster, OWN_KEYS);
     assert_eq!(cluster.config("a", OWN_KEYS), None);
 }
 

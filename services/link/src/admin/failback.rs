@@ -14,7 +14,7 @@ use ottla_client::retry::Backoff;
 use ottla_client::state::bounds_of;
 use ottla_client::topics;
 use ottla_protocol::continuity::{self, Comparison, Continuity, Evidence, Position};
-use ottla_protocol::link::{KEPT_PREFIX, OWN_KEYS, frozen_mark};
+use ottla_protocol::link::{KEPT_PREFIX, OWN_KEYS, frozen_mark, has_own_retention};
 use ottla_protocol::schema_id::SCHEMAS_TOPIC;
 use ottla_protocol::types::{Offset, TopicId};
 
@@ -42,6 +42,8 @@ pub(super) struct Part {
     /// The end of the log after a truncation. It is 0 if a diverged log keeps nothing.
     kept_to: i64,
     was_written: bool,
+    /// Whether the log has records below the source's log start offset.
+    has_older: bool,
 }
 
 #[derive(Default)]
@@ -101,6 +103,7 @@ impl ClusterPair<'_> {
                 start,
                 kept_to: if keeps_nothing { 0 } else { own_from },
                 was_written: end > 0,
+                has_older,
             });
             objections.extend(objection.map(|(_, why)| format!("{name}-{index}: {why}")));
         }
@@ -200,22 +203,32 @@ impl ClusterPair<'_> {
         Ok(None)
     }
 
-    /// Gives the topic the link's [`frozen_mark`]. The settings of an ordinary topic become its own
-    /// in the same change, so that the source's retention never applies to it.
+    /// Gives the topic the link's [`frozen_mark`]. An ordinary topic gets its own keys in the same
+    /// change, so that the source's retention never removes its history.
     pub(super) fn make_read_only(&mut self, topic: &Existing, link: &str) -> Outcome {
         let name = &topic.name;
         let settings = settings_of(self.here, name)?;
         let mut changed = Changed::from([(MIRROR_OF.to_owned(), Some(frozen_mark(link)))]);
         let was_written = topic.parts.iter().any(|part| part.was_written);
         let is_ordinary = self.can_truncate && settings.get(MIRROR_OF).is_none_or(String::is_empty);
+        let mut notice = None;
         if is_ordinary {
-            let own = follow::own_at_failback(&settings, was_written);
+            let (own, kept) = match settings.get(OWN_KEYS) {
+                Some(listed) => {
+                    let source = read_settings(self.source, name, |_| true)?;
+                    let has_older = topic.parts.iter().any(|part| part.has_older);
+                    let own = follow::own_again(listed, &settings, &source, has_older);
+                    (own, "retention")
+                }
+                None => (follow::own_at_failback(&settings, was_written), "settings"),
+            };
+            notice = (was_written && has_own_retention(&own)).then_some(kept);
             changed.insert(OWN_KEYS.to_owned(), Some(own));
         }
         configuration::change(&Resource::Topic(name), &changed, false, self.here)?;
-        if is_ordinary && was_written {
+        if let Some(kept) = notice {
             self.here.log_notice(&format!(
-                "topic \"{name}\" keeps its settings, and does not follow the source's deletions"
+                "topic \"{name}\" keeps its {kept}, and does not follow the source's deletions"
             ));
         }
         Ok(())
@@ -472,12 +485,17 @@ fn is_tiered(here: &mut Cluster, name: &str) -> Outcome<bool> {
 
 /// Returns the settings made on the topic itself.
 fn settings_of(here: &mut Cluster, name: &str) -> Outcome<Keys> {
+    read_settings(here, name, |origin| origin == SOURCE_TOPIC)
+}
+
+/// Returns the settings of a topic whose origin `is_wanted`.
+fn read_settings(cluster: &mut Cluster, name: &str, is_wanted: fn(i8) -> bool) -> Outcome<Keys> {
     let mut settings = Keys::new();
-    for result in stored::describe_topics(here, &[name.to_owned()], None)? {
+    for result in stored::describe_topics(cluster, &[name.to_owned()], None)? {
         let doing = format!("reading the settings of topic \"{name}\"");
         accepted(&doing, result.error_code, result.error_message)?;
         for one in result.configs {
-            let value = one.value.filter(|_| one.config_source == SOURCE_TOPIC);
+            let value = one.value.filter(|_| is_wanted(one.config_source));
             settings.extend(value.map(|value| (one.name.to_string(), value.to_string())));
         }
     }

@@ -350,6 +350,8 @@ impl MetadataSync<'_> {
             run.write(|| topics::add_partitions(here, name, topic.count(), false))?;
         }
         let own = follow::own(&copy.settings, last.unwrap_or(&record));
+        let shorter = follow::shorter_retention(name, &copy.settings, &wanted, &own);
+        self.notes.extend(shorter);
         let mut changed = follow::changes(&copy.settings, &wanted, &own);
         if run.node.lists_own_keys() && !copy.settings.contains_key(OWN_KEYS) {
             changed.insert(OWN_KEYS.to_owned(), Some(own));

@@ -110,15 +110,21 @@ fn led_here(run: &Run, link: &Link) -> Share {
             .filter(|(_, leader)| *leader == run.node.id());
         led.extend(own.map(|(at, _)| (at, Arc::clone(&topic))));
     }
-    let mut progress = run.progress.lock();
-    progress.retain(|at, _| led.contains_key(at));
-    for at in led.keys() {
+    run.progress.lock().retain(|at, _| led.contains_key(at));
+    for (at, topic) in &led {
+        // The log may not be open yet, so an unknown time is looked up again.
+        let created_ms = topic.id.created_ms().unwrap_or(link.created_ms);
+        let is_known = |one: &mut Progress| one.as_of_ms.is_some() || one.since_ms != created_ms;
+        if run.note(at, is_known) == Some(true) {
+            continue;
+        }
+        let since_ms = run.node.last_append_ms(topic.id, at.1);
         let new = || Progress {
-            led_since_ms: wall_ms(),
             moved_at: Some(now()),
             ..Progress::unknown(at.clone())
         };
-        progress.entry(at.clone()).or_insert_with(new);
+        let mut progress = run.progress.lock();
+        progress.entry(at.clone()).or_insert_with(new).since_ms = since_ms.unwrap_or(created_ms);
     }
     led
 }

@@ -81,6 +81,10 @@ impl Node for Broker {
         Some(0)
     }
 
+    fn last_append_ms(&self, _: TopicId, _: i32) -> Option<i64> {
+        None
+    }
+
     fn accepts_config(&self, _: &str, _: &str) -> bool {
         true
     }
