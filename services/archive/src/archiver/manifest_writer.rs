@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use ottla_client::cluster::Cluster;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_platform::{elapsed, now};
 use ottla_service::{Board, Context, CopyKind, Reporter};
@@ -38,6 +39,8 @@ pub(super) struct Poll<'a> {
 pub(super) struct ManifestWriter {
     pending: Option<Pending>,
     taken: Option<Instant>,
+    /// Whether the last goal was dropped because its view was outdated.
+    has_dropped_goal: bool,
     /// The bases of the last goal, with their generations. A large one outlasts several goals.
     bases: BTreeMap<PartitionId, (u32, Base)>,
     /// The outcome of each step.
@@ -64,6 +67,7 @@ impl ManifestWriter {
         ManifestWriter {
             pending: None,
             taken: None,
+            has_dropped_goal: false,
             bases: BTreeMap::new(),
             writing: board.reporter(CopyKind::Backup, "writing backups", ""),
             completing: board.reporter(CopyKind::Backup, "completing backups", ""),
@@ -88,7 +92,15 @@ impl ManifestWriter {
         let Some(pending) = &mut self.pending else {
             if self.taken.is_none_or(|at| elapsed(at) >= view.interval) {
                 let began = now();
-                let pending = Pending::ask(poll, self.taken.is_none(), &self.bases)?;
+                let topics = view.topics();
+                let mut cluster = poll.shared.host.connect()?;
+                let goal = Goal::now(&mut cluster, &|topic| topics.contains(topic), true)?;
+                // The second goal is always kept, so that new topics cannot hold up the backups.
+                self.has_dropped_goal = !self.has_dropped_goal && excludes_archived(poll, &goal);
+                if self.has_dropped_goal {
+                    return Ok(());
+                }
+                let pending = Pending::ask(poll, cluster, goal, self.taken.is_none(), &self.bases)?;
                 self.bases = pending.goal.chosen_bases();
                 self.pending = Some(pending);
                 self.taken = Some(began);
@@ -130,6 +142,15 @@ impl ManifestWriter {
     }
 }
 
+/// Returns whether the goal excludes a topic that was created or included after the poll's view was
+/// taken. A restore would take such a topic from its tier, which lacks the newest records.
+fn excludes_archived(poll: &Poll<'_>, goal: &Goal) -> bool {
+    let excluded = &goal.manifest.excluded;
+    let is_excluded = |one: &Placement| excluded.contains(&one.topic_id);
+    let has_one = |view: View| view.partitions.iter().any(is_excluded);
+    !excluded.is_empty() && poll.shared.host.view().is_some_and(has_one)
+}
+
 /// Keeps what `read` has noted in the goal only if the archive is still there afterwards. Below a
 /// lost mount, the earlier backups are missing, and a copier may have left objects.
 fn update_from<T>(
@@ -156,6 +177,8 @@ fn report(reporter: &Reporter, view: &View, outcome: Outcome) {
 impl Pending {
     fn ask(
         poll: &Poll<'_>,
+        mut cluster: Cluster,
+        mut goal: Goal,
         is_first: bool,
         bases: &BTreeMap<PartitionId, (u32, Base)>,
     ) -> Outcome<Pending> {
@@ -166,8 +189,6 @@ impl Pending {
             ..
         } = *poll;
         let topics = view.topics();
-        let mut cluster = poll.shared.host.connect()?;
-        let mut goal = Goal::now(&mut cluster, &|topic| topics.contains(topic), true)?;
         let archived = view.partitions.iter().map(Placement::id);
         let coverage = poll.coverage.next(archived, view.time_ms, &goal, last);
         let all = view.partitions.iter();
