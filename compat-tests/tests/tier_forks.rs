@@ -7,7 +7,7 @@ use ottla_compat_tests::tier::{files, releases, with_tier};
 use ottla_compat_tests::upgrade::{ottla, ottla_ok};
 use ottla_testkit::broker::{Broker, Settings};
 use ottla_testkit::process::run_ok;
-use ottla_testkit::wait::until_true;
+use ottla_testkit::wait::{eventually, until_true};
 use std::path::Path;
 use std::process::Command;
 
@@ -56,12 +56,13 @@ fn both_sides_of_a_conflict_keep_their_records_and_a_restore_asks_which_is_meant
         expected.push([shared.clone(), produce(side, "t", value, count)?].concat());
     }
     let address = sides[0].bootstrap();
-    let time = client::time_between();
     let restore = |branch: u16| format!("backup restore --rename t=r{branch} --branch {branch}");
     for branch in [1, 2] {
-        let plan = format!("{} --at {time} --dry-run", restore(branch));
-        let is_covered = || Ok(ottla(address, &plan)?.status.success());
-        until_true("both branches have a backup", is_covered)?;
+        let plan = format!("{} --dry-run", restore(branch));
+        // After a restart, no time before a branch's first backup can be restored exactly.
+        eventually(|| ottla_ok(address, &plan))?;
+        let plan = format!("{plan} --at {}", client::time_between());
+        eventually(|| ottla_ok(address, &plan))?;
     }
     for (side, expected) in sides.iter().zip(&expected) {
         releases(side.settings(), "t-0", expected.len() as i64)?;
