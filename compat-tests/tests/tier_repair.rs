@@ -415,3 +415,80 @@ fn a_tier_without_backups_is_restored_by_its_id_and_with_the_whole_cluster() -> 
     ensure!(committed(&target, "no-index")? == Vec::from_iter(0..400));
     Ok(())
 }
+
+/// Tiers the offsets 0 to 599 in three steps, and waits for a backup that names the topic. With
+/// `is_saved`, a backup has the first 200 records.
+fn excluded_tier(is_saved: bool) -> Result<Source> {
+    let source = Source::start()?;
+    source.produce_cold(0..200)?;
+    if is_saved {
+        source.run("backup create --topics t")?;
+    }
+    source.produce_cold(200..400)?;
+    source.produce_cold(400..600)?;
+    client::create_topic(source.broker.bootstrap(), "other", 1, &[])?;
+    source.run("cluster config --set ottla.archive.topics.exclude=t")?;
+    eventually(|| source.run("backup restore --rename other=o --dry-run"))?;
+    Ok(source)
+}
+
+fn lose_index_and_ends(archive: &Path) -> Result<()> {
+    lose_offset(archive, 0)?;
+    lose_offset(archive, 599)?;
+    lose_index(archive)
+}
+
+#[test]
+fn verify_finds_the_gaps_of_a_rebuilt_index() -> Result<()> {
+    let source = excluded_tier(false)?;
+    source.ends(0, "backup verify")?;
+    let source = source.suffers(lose_index_and_ends)?;
+    source.ends(8, "backup repair")?;
+    let text = source.ends(8, "backup verify")?;
+    ensure!(
+        text.contains("offsets 0 to ") && text.contains(" to 599 are missing"),
+        "{text}"
+    );
+    source.ends(0, "backup repair --skip t:0:0-599")?;
+    source.ends(0, "backup verify").map(drop)
+}
+
+#[test]
+fn every_command_reports_a_tier_that_has_lost_its_index_and_its_cluster() -> Result<()> {
+    for is_saved in [false, true] {
+        let source = excluded_tier(is_saved)?;
+        source.broker.stop()?;
+        let archive = source.archive.path();
+        lose_index_and_ends(archive)?;
+        let objects = files(archive, "records");
+        let left = Vec::from_iter(objects.iter().filter_map(|it| offsets_of(it)));
+        let start = left.iter().map(|it| it.start).min().context("an object")?;
+        let last = left.iter().map(|it| it.end).max().context("an object")? - 1;
+        let target = Broker::start_ours(|settings| settings)?;
+        let says = |code: i32, command: &str, part: &str| -> Result<()> {
+            let arguments = format!("backup {command} {}", archive.display());
+            let output = ottla(target.bootstrap(), &arguments)?;
+            let text = output.all();
+            ensure!(output.status.code() == Some(code), "{arguments}: {text}");
+            ensure!(text.contains(part), "{arguments}: {text}");
+            Ok(())
+        };
+        says(8, "verify", "the tier of t-0 has no index")?;
+        says(8, "repair --no-cluster", "the tier of t-0 has no index")?;
+        if is_saved {
+            says(
+                8,
+                "restore",
+                &format!("offsets 0 to {} are missing", start - 1),
+            )?;
+        } else {
+            says(
+                0,
+                "restore",
+                &format!("is gone. The objects have offsets {start} to {last},"),
+            )?;
+            ensure!(committed(&target, "t")? == Vec::from_iter(start..=last));
+        }
+    }
+    Ok(())
+}

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_protocol::types::{LeaderEpoch, TopicId};
+use ottla_storage::archive::RECORDS_FOLDER;
 use parking_lot::Mutex;
 
 use crate::backup::{HAS_DIVERGED, deletes_own_records};
@@ -77,6 +78,8 @@ impl Report {
 }
 
 type RequiredOffsets = BTreeMap<(String, TopicId, i32), Required>;
+/// The names of the tiered topics that the newest backup of the whole cluster excludes.
+type ExcludedTiers = BTreeMap<TopicId, String>;
 
 /// What the backups need of one partition.
 #[derive(Default)]
@@ -84,6 +87,8 @@ struct Required {
     by_generation: BTreeMap<u32, OffsetRanges>,
     /// The generation and the offset from which the archive was expected to have every record.
     whole_from: Option<(u32, i64)>,
+    /// The generation and the log start at the oldest time that a prune has kept.
+    kept_from: Option<(u32, i64)>,
 }
 
 impl Required {
@@ -157,11 +162,15 @@ fn verify_once(
 ) -> Outcome<Report> {
     let mut report = Report::default();
     let pruned = catalog.pruned()?;
-    let (mut required, mut missed) = read_manifests(catalog, &pruned, &mut report)?;
+    let (mut required, mut missed, excluded) = read_manifests(catalog, &pruned, &mut report)?;
     missed.retain(|it| wanted(&it.topic));
-    let tiered = tiers::partitions(catalog)?;
+    let mut tiered = tiers::partitions(catalog)?;
+    for id in excluded.keys() {
+        tiered.extend(tiers::partitions_in(catalog, RECORDS_FOLDER, *id)?);
+    }
     // Only a manifest has a topic's name.
-    let known = BTreeMap::from_iter(required.keys().map(|(name, id, _)| (*id, name.clone())));
+    let mut known = excluded.clone();
+    known.extend(required.keys().map(|(name, id, _)| (*id, name.clone())));
     for &(id, partition) in &tiered {
         let name = known
             .get(&id)
@@ -186,6 +195,13 @@ fn verify_once(
         if tiered.contains(&of) {
             lacks = tiers::lacks(catalog, of, &names, &flaws)?;
         }
+        if excluded.contains_key(&id) {
+            let last = needs.by_generation.last_key_value();
+            let saved = last.map(|(generation, ranges)| (*generation, ranges.end()));
+            lacks.extend(tiers::lacks_without_index(
+                catalog, &topic, of, &names, saved,
+            )?);
+        }
         let mut last_end = 0;
         for (generation, ranges) in needs.by_generation {
             let end = ranges.end();
@@ -202,6 +218,10 @@ fn verify_once(
                     true => hole.offsets.start.max(earlier_end),
                     false => hole.offsets.start,
                 };
+                let is_pruned = needs.kept_from >= Some((generation, hole.offsets.end));
+                if is_pruned && !ranges.has(&hole.offsets) {
+                    continue;
+                }
                 let is_in_earlier = hole.offsets.end <= own_start;
                 let is_lacking = hole.cause != Cause::Removed || ranges.has(&hole.offsets);
                 // A backup of an earlier release, or an interrupted one, has recorded no loss.
@@ -243,7 +263,7 @@ fn verify_once(
                 cause: lack.cause,
                 ends_with_prune: false,
                 is_failure: true,
-                detail: format!("{}, and the tiered log needs it", lack.flaw),
+                detail: lack.flaw,
             }
         }));
     }
@@ -303,7 +323,7 @@ fn read_manifests(
     catalog: &Catalog,
     pruned: &Pruned,
     report: &mut Report,
-) -> Outcome<(RequiredOffsets, Vec<Missed>)> {
+) -> Outcome<(RequiredOffsets, Vec<Missed>, ExcludedTiers)> {
     let times: Vec<i64> = catalog.times(0..=i64::MAX)?.collect::<Outcome<_>>()?;
     if times.is_empty() {
         return Err(catalog.no_backup());
@@ -311,11 +331,20 @@ fn read_manifests(
     let required = Mutex::new(RequiredOffsets::new());
     // An earlier release does not carry the losses into its manifests, so all manifests count.
     let losses = Mutex::new(Manifest::default());
+    let excluded = Mutex::new((0, ExcludedTiers::new()));
     let flaws = in_parallel(&times, |time_ms| {
         let manifest = match catalog.manifest(*time_ms) {
             Err(error) if error.reason == Reason::ArchiveDamaged => return Ok(Some(error.what)),
             other => other?,
         };
+        if manifest.settings.is_whole {
+            let mut newest = excluded.lock();
+            if *time_ms > newest.0 {
+                let all = manifest.settings.tiers.iter();
+                let names = all.map(|(name, it)| (TopicId(it.id), name.clone()));
+                *newest = (*time_ms, names.collect());
+            }
+        }
         let kept = manifest
             .missed
             .into_iter()
@@ -333,6 +362,9 @@ fn read_manifests(
                     .or_default();
                 if *time_ms >= pruned.before_ms {
                     needs.expect_from(&marks);
+                }
+                if topic.until_ms <= pruned.before_ms {
+                    needs.kept_from = needs.kept_from.max(Some((marks.generation, marks.start)));
                 }
                 needs
                     .by_generation
@@ -354,7 +386,8 @@ fn read_manifests(
     report
         .findings
         .extend(flaws.into_iter().flatten().map(finding));
-    Ok((required.into_inner(), losses.into_inner().missed))
+    let missed = losses.into_inner().missed;
+    Ok((required.into_inner(), missed, excluded.into_inner().1))
 }
 
 /// Verifies the objects and updates the damage notes, both in the store and in `names`. Returns

@@ -192,6 +192,30 @@ fn verify_finds_a_hole_between_two_kept_backups_that_no_manifest_names() {
 }
 
 #[test]
+fn a_lost_object_is_damage_only_while_a_kept_time_needs_it() {
+    let archive = Archive::new();
+    archive.back_up(NOON_MS + 1, Some(10..40));
+    archive.back_up(NOON_MS + 2, Some(30..40));
+    for name in [0, 2].map(|at| archive.objects(0).remove(at)) {
+        let path = format!("{}/{name}", folder((ID, 0)));
+        archive.store.delete(&path).unwrap();
+    }
+    let lost_after_prune = |from_ms| {
+        prune(&archive.catalog, from_ms, false).unwrap();
+        let report = verify(&archive.catalog, &|_| true, &|_, _| {}).unwrap();
+        Vec::from_iter(
+            report
+                .findings
+                .into_iter()
+                .map(|it| it.place.unwrap().2.start),
+        )
+    };
+    assert_eq!(lost_after_prune(NOON_MS), [0, 20]);
+    assert_eq!(lost_after_prune(NOON_MS + 1), [20]);
+    assert!(lost_after_prune(NOON_MS + 2).is_empty());
+}
+
+#[test]
 fn a_topic_without_backups_keeps_its_tier() {
     let archive = Archive::new();
     let root = archive.put_root(1, 20);

@@ -31,11 +31,13 @@ pub(super) fn run(args: &VerifyArgs, client: &ClientArgs) -> Outcome {
     }
     let mut known = Vec::new();
     for branch in branches.iter().filter(|_| !args.topics.is_empty()) {
-        known.extend(branch.newest()?.topics);
+        let newest = branch.newest()?;
+        known.extend(newest.topics.into_iter().map(|topic| topic.name));
+        known.extend(newest.settings.tiers.into_keys());
     }
     let wanted = chosen(
         &args.topics,
-        &Vec::from_iter(known.iter().map(|topic| &*topic.name)),
+        &Vec::from_iter(known.iter().map(String::as_str)),
     )?;
     let meter = Meter::new();
     let mut report = Report::default();

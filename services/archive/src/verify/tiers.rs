@@ -11,14 +11,16 @@ use ottla_store::owner::Branch;
 use serde::Deserialize;
 
 use super::{LISTINGS_MAX, Verdict, judge};
-use crate::catalog::{Catalog, Cause, Object, missing};
+use crate::catalog::{Catalog, Cause, Hole, Object, Part, arrange, missing};
 use crate::format::Name;
 
-/// The fields of a root or a page that name other objects (`storage/src/archive/index.rs`).
+/// The fields of a root or a page that say where records are (`storage/src/archive/index.rs`).
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Index {
     generation: u32,
+    start: i64,
+    end: i64,
     pages: Vec<Named>,
     #[serde(alias = "recent")]
     entries: Vec<Named>,
@@ -27,16 +29,26 @@ struct Index {
 #[derive(Deserialize)]
 struct Named {
     name: String,
+    #[serde(default)]
+    from: i64,
 }
 
 pub(super) struct Lack {
-    /// The generation and the offsets of a records object. `None` for a root or a page.
+    /// The generation and the offsets of the records. `None` for a root or a page.
     pub(super) records: Option<(u32, Range<i64>)>,
     pub(super) cause: Cause,
     pub(super) flaw: String,
 }
 
 impl Lack {
+    fn of_hole(generation: u32, hole: Hole) -> Lack {
+        Lack {
+            flaw: format!("{hole}, and the tiered log needs them"),
+            cause: hole.cause,
+            records: Some((generation, hole.offsets)),
+        }
+    }
+
     pub(super) fn is_in(&self, generation: u32, hole: &Range<i64>) -> bool {
         self.records.as_ref().is_some_and(|(own, offsets)| {
             *own == generation && hole.start <= offsets.start && offsets.end <= hole.end
@@ -44,15 +56,71 @@ impl Lack {
     }
 }
 
+fn with_need(flaw: &str) -> String {
+    format!("{flaw}, and the tiered log needs it")
+}
+
 /// Lists the partitions that have an index.
 pub(super) fn partitions(catalog: &Catalog) -> Outcome<BTreeSet<(TopicId, i32)>> {
     let mut all = BTreeSet::new();
     for id in catalog.store.list(TIER_FOLDER, None)? {
-        let names = catalog.store.list(&format!("{TIER_FOLDER}/{id}"), None)?;
-        let parse = |name: &String| Some((TopicId(id.parse().ok()?), name.parse::<i32>().ok()?));
-        all.extend(names.iter().filter_map(parse));
+        if let Ok(id) = id.parse() {
+            all.extend(partitions_in(catalog, TIER_FOLDER, TopicId(id))?);
+        }
     }
     Ok(all)
+}
+
+pub(super) fn partitions_in(
+    catalog: &Catalog,
+    top: &str,
+    id: TopicId,
+) -> Outcome<Vec<(TopicId, i32)>> {
+    let names = catalog.store.list(&format!("{top}/{}", id.0), None)?;
+    let parse = |name: &String| Some((id, name.parse::<i32>().ok()?));
+    Ok(names.iter().filter_map(parse).collect())
+}
+
+/// Reports a tier that has objects and no root, and the holes between those objects. A tier writes
+/// its first root before its first object. `saved` is the generation and the end of the last
+/// backup, whose objects do not show that the tier has begun.
+pub(super) fn lacks_without_index(
+    catalog: &Catalog,
+    topic: &str,
+    of: (TopicId, i32),
+    names: &[Name],
+    saved: Option<(u32, i64)>,
+) -> Outcome<Vec<Lack>> {
+    let objects = || names.iter().filter(|name| name.size_bytes().is_some());
+    let last = objects().map(|it| (it.generation, it.offsets.end)).max();
+    let Some((generation, end)) = last.filter(|_| last > saved) else {
+        return Ok(Vec::new());
+    };
+    let texts = catalog.store.list(&index_folder(of), None)?;
+    if texts.iter().any(|text| text.ends_with(".root")) {
+        return Ok(Vec::new());
+    }
+    let start = objects().map(|it| it.offsets.start).min().unwrap_or(0);
+    let mut lacks = vec![Lack {
+        records: None,
+        cause: Cause::Missing,
+        flaw: format!(
+            "the tier of {topic}-{} has no index, which would show whether records before offset \
+             {start} or after {} are lost",
+            of.1,
+            end - 1
+        ),
+    }];
+    // The check of the backups reports the holes that they need.
+    let own_start = saved
+        .filter(|it| it.0 == generation)
+        .map_or(start, |it| it.1.max(start));
+    for part in arrange(of, names, generation, own_start..end) {
+        if let Part::Hole(hole) = part {
+            lacks.push(Lack::of_hole(generation, hole));
+        }
+    }
+    Ok(lacks)
 }
 
 /// Checks a partition's newest index. The objects in `read` have been read, and `flaws` has those
@@ -132,7 +200,9 @@ fn lacks_of(
 ) -> Outcome<Vec<Lack>> {
     let mut lacks = Vec::new();
     let mut needed = BTreeMap::new();
+    let mut gaps = BTreeSet::new();
     for root in roots {
+        let known = lacks.len();
         let mut index = read_index(catalog, of, root, &mut lacks)?;
         for page in index
             .pages
@@ -142,7 +212,11 @@ fn lacks_of(
             let entries = read_index(catalog, of, &page, &mut lacks)?.entries;
             index.entries.extend(entries);
         }
-        for Named { name } in index.entries {
+        if lacks.len() == known {
+            let found = gaps_of(&index).into_iter();
+            gaps.extend(found.map(|gap| (index.generation, gap.start, gap.end)));
+        }
+        for Named { name, .. } in index.entries {
             let object = Name::parse(&name).and_then(|name| Object::named(of, &name));
             let object = object.filter(|it| it.offsets.end > root.from && !sound.contains(&name));
             needed.extend(object.map(|object| (name, object)));
@@ -161,10 +235,32 @@ fn lacks_of(
         lacks.push(Lack {
             records,
             cause,
-            flaw,
+            flaw: with_need(&flaw),
         });
     }
+    for (generation, start, end) in gaps {
+        let hole = Hole {
+            offsets: start..end,
+            cause: Cause::Missing,
+        };
+        lacks.push(Lack::of_hole(generation, hole));
+    }
     Ok(lacks)
+}
+
+/// Returns the offsets of the log for which a rebuild has found no object.
+fn gaps_of(index: &Index) -> Vec<Range<i64>> {
+    let offsets = |it: &Named| Some((it.from, Name::parse(&it.name)?.offsets.end));
+    let listed = BTreeSet::from_iter(index.entries.iter().filter_map(offsets));
+    let mut gaps = Vec::new();
+    let mut next = index.start;
+    for (from, end) in listed.into_iter().chain([(index.end, index.end)]) {
+        if next < from {
+            gaps.push(next..from);
+        }
+        next = next.max(end);
+    }
+    gaps
 }
 
 /// Returns an empty index, and adds to `lacks`, if the root or page cannot be used.
@@ -191,7 +287,7 @@ fn read_index(
     lacks.push(Lack {
         records: None,
         cause,
-        flaw,
+        flaw: with_need(&flaw),
     });
     Ok(Index::default())
 }

@@ -4,6 +4,7 @@
 //! topic's id is its name. The records that the tier had not uploaded are not in the archive.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_protocol::types::TopicId;
@@ -71,8 +72,8 @@ impl Tiers {
         }
         for (name, settings) in whole.settings.tiers {
             let id = TopicId(settings.id);
-            let is_stored = topics.contains_key(&id)
-                || !backed_up.contains(&id) && partition_count(catalog, RECORDS_FOLDER, id)? > 0;
+            let is_stored =
+                topics.contains_key(&id) || partition_count(catalog, RECORDS_FOLDER, id)? > 0;
             if is_stored && !is_renamed(&id) {
                 topics.insert(id, (name, Some(settings)));
             }
@@ -148,7 +149,12 @@ impl Tiers {
     fn add(
         &self,
         catalog: &Catalog,
-        Topic { id, name, .. }: Topic,
+        Topic {
+            id,
+            name,
+            partitions: saved,
+            ..
+        }: Topic,
         cut_ms: Option<i64>,
         source: &mut Source,
     ) -> Outcome {
@@ -161,12 +167,24 @@ impl Tiers {
             settings.partitions = settings.partitions.max(partition_count(catalog, top, id)?);
         }
         let partitions = Vec::from_iter(0..settings.partitions.max(1));
-        let read = in_parallel(&partitions, |it| read_log(catalog, (id, *it), cut_ms))?;
+        let read = in_parallel(&partitions, |it| {
+            let saved_start = saved.get(*it as usize).map(|marks| marks.start);
+            read_log(catalog, (id, *it), saved_start, cut_ms)
+        })?;
         let mut logs = Vec::new();
         let mut flaws = Vec::new();
         let mut indexes = Vec::new();
-        for (partition, (log, index)) in (0..).zip(read) {
+        for (partition, (log, index, unindexed)) in (0..).zip(read) {
             indexes.extend(index);
+            source.notes.extend(unindexed.map(|found| {
+                format!(
+                    "\"{name}\" partition {partition}: the index of its tier is gone. The objects \
+                     have offsets {} to {}, and nothing shows whether earlier or later records \
+                     are lost",
+                    found.start,
+                    found.end - 1
+                )
+            }));
             for part in &log.parts {
                 if let Part::Hole(hole) = part {
                     flaws.push((partition, hole.to_string()));
@@ -241,12 +259,14 @@ fn partition_count(catalog: &Catalog, top: &str, id: TopicId) -> Outcome<i32> {
     Ok(last.map_or(0, |last| last + 1))
 }
 
-/// Also returns the index if it can be attached, and the log has all that the tier has.
+/// Also returns the index if it can be attached, and the log has all that the tier has; and the
+/// offsets of the objects if the index is lost. `saved_start` is the log start in a kept backup.
 fn read_log(
     catalog: &Catalog,
     of: (TopicId, i32),
+    saved_start: Option<i64>,
     cut_ms: Option<i64>,
-) -> Outcome<(Log, Option<Index>)> {
+) -> Outcome<(Log, Option<Index>, Option<Range<i64>>)> {
     let mut branches = BTreeSet::from([catalog.branch()]);
     branches.extend(catalog.ancestry().iter().map(|claim| claim.parent));
     let mut index = newest_index(catalog, of, &branches)?;
@@ -254,6 +274,18 @@ fn read_log(
         Some((root, entries)) => of_index(of, root, entries),
         None => of_objects(catalog, of, &branches)?,
     };
+    let unindexed = Some(log.offsets.clone()).filter(|it| index.is_none() && !it.is_empty());
+    // Nothing deletes the objects from the start of a kept backup on.
+    if let (Some(found), Some(start)) = (&unindexed, saved_start)
+        && start < found.start
+    {
+        let hole = Hole {
+            offsets: start..found.start,
+            cause: Cause::Missing,
+        };
+        log.parts.insert(0, Part::Hole(hole));
+        log.offsets.start = start;
+    }
     // An attached tier that has not uploaded its tail again may end inside a transaction that its
     // root does not list. Only a copy finds that transaction, and aborts it.
     index = index.filter(|(root, _)| root.complete_from <= root.end);
@@ -272,7 +304,7 @@ fn read_log(
         }
     }
     log.timestamp_ms = log.first_timestamp_ms(catalog)?;
-    Ok((log, index))
+    Ok((log, index, unindexed))
 }
 
 /// Returns the newest index that one of the branches has written, unless a part of it is lost.
