@@ -1,9 +1,12 @@
 //! What the tests of tiered storage share: the brokers' settings, and a view of their files.
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::broker::Settings;
-use ottla_testkit::wait::until_true;
+use ottla_testkit::wait::{eventually, until_true};
 use std::path::{Path, PathBuf};
+
+use crate::rust_client::time_between;
+use crate::upgrade::ottla;
 
 /// Turns tiered storage on, with small objects and short intervals.
 pub fn with_tier(settings: Settings, url: impl ToString) -> Settings {
@@ -39,4 +42,19 @@ pub fn first_segment(broker: &Settings, partition: &str) -> Option<i64> {
 pub fn releases(broker: &Settings, partition: &str, offset: i64) -> Result<()> {
     let has_released = || Ok(first_segment(broker, partition) >= Some(offset));
     until_true("the local segments are gone", has_released).with_context(|| broker.log_tail())
+}
+
+/// Waits until the `restore` command could restore the present or a later time.
+pub fn wait_for_backup(bootstrap: &str, restore: &str) -> Result<()> {
+    let mut time = time_between();
+    eventually(|| {
+        let output = ottla(bootstrap, &format!("{restore} --at {time} --dry-run"))?;
+        let said = output.all();
+        // A time just before the first backup of a branch or a generation is refused for good.
+        if said.contains("may have been truncated") {
+            time = time_between();
+        }
+        ensure!(output.status.success(), "{restore}: {said}");
+        Ok(())
+    })
 }

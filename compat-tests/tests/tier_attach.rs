@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::rust_client::{self as client, value_record};
-use ottla_compat_tests::tier::{files, releases, with_tier};
+use ottla_compat_tests::tier::{files, releases, wait_for_backup, with_tier};
 use ottla_compat_tests::upgrade::{ottla, ottla_ok};
 use ottla_testkit::broker::{Broker, Settings};
 use ottla_testkit::wait::{eventually, until_true};
@@ -134,9 +134,8 @@ impl Site {
     }
 
     fn wait_for_backup(&self) -> Result<()> {
-        let time = client::time_between();
-        let plan = format!("backup restore --rename t=x --at {time} --dry-run");
-        eventually(|| self.run(&plan)).map(drop)
+        wait_for_backup(self.broker.bootstrap(), "backup restore --rename t=x")
+            .with_context(|| self.log_tail())
     }
 
     /// Fails unless the committed records have exactly these numbers.
