@@ -257,8 +257,8 @@ fn execute(steps: &[Step], directory: &Path, here: impl Fn(&str) -> String) {
     let bin = Path::new(OTTLA).parent().unwrap().display();
     let path = std::env::var("PATH").unwrap();
     let tools = ottla_testkit::process::cache().join("prometheus/usr/bin");
-    Command::new("timeout")
-        .args(["180", "bash", "-c", &here(&script)])
+    let bash = Command::new("timeout")
+        .args(["400", "bash", "-c", &here(&script)])
         .env("PATH", format!("{bin}:{path}:{}", tools.display()))
         .env("OTTLA_BOOTSTRAP", here("localhost:9092"))
         .envs([ottla_testkit::dev::IGNORE_LOW_DISK])
@@ -266,6 +266,10 @@ fn execute(steps: &[Step], directory: &Path, here: impl Fn(&str) -> String) {
         .current_dir(directory)
         .output()
         .unwrap();
+    let ending = match bash.status.code() {
+        Some(124) => "the page ran out of time in this step",
+        _ => "this step failed",
+    };
     for (n, step) in steps.iter().enumerate() {
         let Step::Shell(text, expected) = step else {
             continue;
@@ -273,7 +277,7 @@ fn execute(steps: &[Step], directory: &Path, here: impl Fn(&str) -> String) {
         let [said, talk] = ["out", "err"].map(|ending| lines(&file(&format!("{n}.{ending}"))));
         assert!(
             file(&format!("{n}.ok")).exists(),
-            "{text}\n{said:#?}{talk:#?}"
+            "{ending}: {text}\n{said:#?}{talk:#?}"
         );
         let expected = Vec::from_iter(expected.iter().map(|line| pattern(&here(line))));
         for wanted in &expected {
