@@ -147,6 +147,14 @@ fn one_command_rebuilds_the_marker_the_identity_and_the_index() -> Result<()> {
         std::fs::remove_dir_all(archive.join("keeper"))?;
         lose_index(archive)
     })?;
+    let hint = format!("backup repair {}`", source.archive.path().display());
+    let text = source.ends(4, "backup verify")?;
+    ensure!(text.contains(&hint), "{text}");
+    eventually(|| {
+        let text = ottla(source.broker.bootstrap(), "cluster health")?.all();
+        ensure!(text.contains(&hint), "{text}");
+        Ok(())
+    })?;
     let text = source.ends(0, "backup repair")?;
     ensure!(
         text.contains("identity") && text.contains("marker"),
@@ -220,6 +228,29 @@ fn a_damaged_object_is_mended_from_a_second_archive() -> Result<()> {
 }
 
 #[test]
+fn the_brokers_emptied_archive_is_filled_from_a_second_one() -> Result<()> {
+    let source = Source::start()?;
+    source.produce_cold(0..200)?;
+    let (spare, other) = (tempfile::tempdir()?, tempfile::tempdir()?);
+    let spare = spare.path().display();
+    source.run(&format!("backup create {spare} --topics t"))?;
+    let source = source.suffers(|archive| Ok(std::fs::remove_dir_all(archive)?))?;
+    let (archive, repair) = (
+        source.archive.path(),
+        format!("backup repair --from {spare}"),
+    );
+    // A directory that does not exist may be on a mount that is gone.
+    ensure!(source.run(&repair).is_err() && !archive.exists());
+    std::fs::create_dir(archive)?;
+    source.ends(3, "backup repair")?;
+    source.ends(3, &format!("{repair} {}", other.path().display()))?;
+    ensure!(archive.read_dir()?.count() == 0 && other.path().read_dir()?.count() == 0);
+    source.ends(0, &repair)?;
+    ensure!(committed(&source.broker, "t")? == Vec::from_iter(0..200));
+    Ok(())
+}
+
+#[test]
 fn a_second_archive_that_ends_among_the_lost_offsets_is_not_trusted() -> Result<()> {
     let source = Source::start()?;
     source.produce_cold(0..200)?;
@@ -256,7 +287,10 @@ fn a_lost_object_of_a_backup_is_copied_from_a_replica() -> Result<()> {
     client::produce(address, "plain", 0, &records, &[SMALL_BATCHES])?;
     source.run("backup create --topics plain")?;
     lose_offset(source.archive.path(), 50)?;
-    let text = source.ends(0, "backup repair")?;
+    let repair = format!("backup repair {}", source.archive.path().display());
+    let text = source.ends(8, "backup verify")?;
+    ensure!(text.contains(&format!("{repair}`")), "{text}");
+    let text = source.ends(0, &repair)?;
     ensure!(text.contains("copied from broker"), "{text}");
     source.run("backup restore --rename plain=r")?;
     ensure!(committed(&source.broker, "r")? == Vec::from_iter(0..100));
@@ -378,7 +412,8 @@ fn a_skip_keeps_the_older_records_and_the_outcome_of_a_transaction() -> Result<(
     source.run("state dump t --at 0:100")?;
 
     // The backup from before the loss is not whole, and the next one has what the log has.
-    ensure!(source.run("backup restore --rename t=r").is_err());
+    let text = source.ends(8, "backup restore --rename t=r")?;
+    ensure!(text.contains("a repair skipped lost records"), "{text}");
     source.run("backup create --topics t")?;
     source.run("backup restore --rename t=r")?;
     ensure!(committed(&source.broker, "r")? == expected);

@@ -30,9 +30,11 @@ use ottla_store::Store;
 use ottla_store::owner::Standing;
 use parking_lot::Mutex;
 
+use crate::catalog::repair_command;
 use crate::format::Topic;
 use checker::{Checker, Checks};
 pub(crate) use coverage::facts_for_command;
+pub(crate) use location::FOLDERS;
 pub use location::prepare_location;
 use pruner::Pruner;
 use share::{CopyJob, CopyRequest};
@@ -174,19 +176,32 @@ impl Drop for Archiver {
     }
 }
 
-/// The report of a missing marker proposes a new archive, so it must end as soon as the marker is
+/// The report of a missing marker names a last resort, so it must end as soon as the marker is
 /// back. Only the watcher looks often enough for that.
 fn is_left_to_watcher(error: &Error) -> bool {
     error.reason == Reason::ArchiveMarkerMissing
 }
 
-fn failure(error: Error, view: &View) -> Failure {
-    if view.has_tier && error.reason == Reason::ArchiveMarkerMissing {
-        return Failure::from(error.hint(
-            "make the archive available again, because it has tiered records; if it is lost for \
-             good, turn tiering off on every topic and purge the deleted ones, so that a new \
-             archive can be started",
-        ));
+/// Returns the next steps for a missing marker. The one that gives up data comes last.
+fn marker_hint(url: &str, has_tier: bool) -> String {
+    let last_resort = match has_tier {
+        true => {
+            "the last resort deletes all tiered records: turn tiering off on every topic, and \
+             purge the deleted ones"
+        }
+        false => "`ottla cluster config --reset ottla.archive.id` gives up its backups",
+    };
+    format!(
+        "check the mount and ottla.archive.url; if files were lost, run `{}`, and add --from \
+         SECOND-ARCHIVE if you have one; only if the whole archive is lost and has no copy, \
+         {last_resort}",
+        repair_command(url)
+    )
+}
+
+fn failure(error: Error, store: &Store, view: &View) -> Failure {
+    if error.reason == Reason::ArchiveMarkerMissing {
+        return Failure::from(error.hint(marker_hint(store.url(), view.has_tier)));
     }
     let is_denied = error.kind == ErrorKind::AccessDenied && error.code.is_some();
     let hint = "the brokers archive as their own principal: add that principal to super.users";
@@ -198,16 +213,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_archive_is_proposed_for_a_lost_one_only_if_no_topic_has_a_tier() {
-        let proposes_reset = |has_tier| {
+    fn a_missing_marker_is_met_with_a_repair_first_and_the_last_resort_names_its_cost() {
+        let store = ottla_store::fake::Fake::immediate("/a").store("test");
+        for (has_tier, cost) in [
+            (false, "gives up its backups"),
+            (true, "deletes all tiered"),
+        ] {
             let view = View {
                 has_tier,
                 ..View::default()
             };
             let error = Error::new(Reason::ArchiveMarkerMissing, ErrorKind::Conflict, "gone");
-            let hint = failure(error.hint("--reset"), &view).hint.unwrap();
-            hint.contains("--reset")
-        };
-        assert_eq!([false, true].map(proposes_reset), [true, false]);
+            let hint = failure(error, &store, &view).hint.unwrap();
+            let (first, _) = hint.split_once(cost).unwrap();
+            assert!(first.contains("`ottla backup repair /a`"), "{hint}");
+            assert!(first.contains("--from"), "{hint}");
+            assert_eq!(hint.contains("--reset"), !has_tier, "{hint}");
+        }
     }
 }

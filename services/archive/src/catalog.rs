@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_client::values::shell_word;
 use ottla_protocol::types::TopicId;
+use ottla_storage::archive::RECORDS_FOLDER;
 use ottla_store::owner::{self, Branch, Record};
 use ottla_store::{MarkerKind, Store};
 use serde_json::{Value, json};
@@ -59,6 +61,11 @@ pub(crate) fn missing(path: &str) -> Error {
     damaged(path, "is missing")
 }
 
+/// Returns the command that repairs the archive at `url`, for a hint.
+pub(crate) fn repair_command(url: &str) -> String {
+    format!("ottla backup repair {}", shell_word(url))
+}
+
 impl Catalog {
     /// Opens the owner's branch of an existing archive without writing to it.
     pub fn open(store: Store) -> Outcome<Catalog> {
@@ -75,9 +82,22 @@ impl Catalog {
             )
             .why(why)
         };
+        let repairable = |error: Error| {
+            error.hint(format!(
+                "check the address and the mount; `{}` writes {IDENTITY} again, and with --from \
+                 SECOND-ARCHIVE also copies lost records",
+                repair_command(url)
+            ))
+        };
         let Some(bytes) = store.get(IDENTITY, 1 << 16)? else {
+            let folders = ["keeper", "manifests", RECORDS_FOLDER];
+            let is_ours = |name: &String| folders.contains(&name.as_str());
+            let lacks = |name: &String| {
+                foreign(format!("the location contains {name:?}, but no {IDENTITY}"))
+            };
             return Err(match other {
-                Some(name) => foreign(format!("the location contains {name:?}, but no {IDENTITY}")),
+                Some(name) if names.iter().any(is_ours) => repairable(lacks(name)),
+                Some(name) => lacks(name),
                 None => Error::new(
                     Reason::NoArchive,
                     ErrorKind::NotFound,
@@ -109,10 +129,7 @@ impl Catalog {
                     floors: Arc::default(),
                 })
             }
-            _ => Err(foreign(format!("its {IDENTITY} is damaged")).hint(
-                "the file must be JSON with `format` and `cluster_id`; every manifest \
-                     contains both values",
-            )),
+            _ => Err(repairable(foreign(format!("its {IDENTITY} is damaged")))),
         }
     }
 
@@ -131,16 +148,17 @@ impl Catalog {
     }
 
     pub(crate) fn write_identity(store: &Store, cluster_id: &str) -> Outcome {
+        store.prepare()?;
         Catalog::write_identity_of_format(store, cluster_id, VERSION)
     }
 
+    /// Fails if the directory does not exist, because its mount may be gone.
     pub(crate) fn write_identity_of_format(
         store: &Store,
         cluster_id: &str,
         format: u32,
     ) -> Outcome {
         let identity = json!({"format": format, "cluster_id": cluster_id});
-        store.prepare()?;
         Ok(store.put(IDENTITY, vec![format!("{identity}\n").into()])?)
     }
 

@@ -8,7 +8,7 @@ mod identity;
 mod leaders;
 mod supply;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use ottla_client::cluster::offsets::At;
@@ -101,11 +101,22 @@ impl Report {
             return Ok(());
         }
         let mut hint = "if another archive has the lost records, name it with --from".to_owned();
-        if let Some((topic, partition, offsets)) = self.unreadable.first() {
+        // A skip keeps what can be read, so one range covers all losses of a partition.
+        let mut ranges = BTreeMap::<_, Range<i64>>::new();
+        for (topic, partition, offsets) in &self.unreadable {
+            let all = ranges
+                .entry((topic, partition))
+                .or_insert_with(|| offsets.clone());
+            *all = all.start.min(offsets.start)..all.end.max(offsets.end);
+        }
+        let skips = Vec::from_iter(ranges.iter().map(|((topic, partition), all)| {
+            format!("--skip {topic}:{partition}:{}-{}", all.start, all.end - 1)
+        }));
+        if !skips.is_empty() {
             hint += &format!(
-                "; if they are lost for good, --skip {topic}:{partition}:{}-{} gives them up",
-                offsets.start,
-                offsets.end - 1
+                "; if they are lost for good, give them up with {}; a skip keeps the records that \
+                 can be read, but it is final: no later repair brings the others back",
+                skips.join(", then in another run with ")
             );
         }
         let what = format!("{url} is still damaged");
@@ -133,7 +144,7 @@ pub fn repair(
         Some(cluster) => partitions(cluster)?,
         None => Vec::new(),
     };
-    let catalog = identity::open(store, cluster.as_deref_mut(), &all, report)?;
+    let catalog = identity::open(store, cluster.as_deref_mut(), &all, request.second, report)?;
     if catalog.has_conflict() {
         let what = format!("two clusters have written to {}", catalog.url());
         return Err(Error::new(Reason::RepairRefused, ErrorKind::Conflict, what)
@@ -291,4 +302,29 @@ fn mend_backups(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_hint_covers_every_lost_range_and_says_that_a_skip_is_final() {
+        let lost = [(0, 0..350), (0, 1400..1500), (1, 5..10)];
+        let report = Report {
+            rows: vec![Row {
+                place: None,
+                is_lost: true,
+                detail: String::new(),
+            }],
+            unreadable: lost
+                .map(|(partition, offsets)| ("t".to_owned(), partition, offsets))
+                .into(),
+            notes: Vec::new(),
+        };
+        let hint = report.check("a").unwrap_err().hint.unwrap();
+        for part in ["--skip t:0:0-1499", "--skip t:1:5-9", "is final"] {
+            assert!(hint.contains(part), "{hint}");
+        }
+    }
 }

@@ -30,7 +30,8 @@ pub(crate) struct RepairArgs {
     #[arg(long = "from-option", value_name = "NAME=VALUE", requires = "from")]
     from_options: Vec<String>,
     /// Give up the lost records at these offsets of a tiered partition, so that readers go on
-    /// after them; records that can be read are never skipped
+    /// after them; records that can be read are never skipped. A skip is final: no later repair
+    /// brings the records back
     #[arg(long, value_name = "TOPIC:PARTITION:FIRST-LAST", value_parser = skipped)]
     skip: Option<(At, Range<i64>)>,
     /// Repair the archive of a cluster that is lost; the brokers' marker and tiers are left as

@@ -3,7 +3,8 @@
 use clap::Args;
 use ottla_archive::catalog::{Catalog, Cause};
 use ottla_archive::verify::{Finding, Report, verify};
-use ottla_client::error::Error;
+use ottla_client::error::{Error, Reason};
+use ottla_client::values::shell_word;
 
 use super::{Location, chosen};
 use crate::arguments::ClientArgs;
@@ -76,10 +77,29 @@ pub(super) fn run(args: &VerifyArgs, client: &ClientArgs) -> Outcome {
             report.not_compared[..count.min(TOPICS_NAMED_MAX)].join(", ")
         );
     }
-    let checked = report.check(catalog.url());
+    let checked = report
+        .check(catalog.url())
+        .map_err(|error| match error.reason {
+            Reason::ArchiveDamaged => error.hint(repair_hint(catalog.url(), &args.location)),
+            _ => error,
+        });
     checked.map_err(|error| error.why(format!("the whole archive was read: {read}")))?;
     notice!("{} is sound: {read}", catalog.url());
     Ok(())
+}
+
+fn repair_hint(url: &str, location: &Location) -> String {
+    let url = shell_word(url);
+    // The options are not repeated, because they may contain a secret.
+    let options = match location.options.is_empty() {
+        true => "",
+        false => ", and the same --archive-option",
+    };
+    format!(
+        "`ottla backup repair {url}` copies lost records from the brokers, and with --from \
+         SECOND-ARCHIVE from another archive; then `ottla backup create {url}` makes a new backup \
+         of what the cluster has; both need the cluster's address (-b){options}"
+    )
 }
 
 fn table(findings: &[Finding]) -> Table {

@@ -112,7 +112,7 @@ impl Job for Checker {
             // A broker that cannot check can still write backups, so it keeps its work.
             Err(error) => Err(Failure {
                 kind: FailureKind::Transient,
-                ..failure(error, &view)
+                ..failure(error, &self.shared.store, &view)
             }),
         }
     }

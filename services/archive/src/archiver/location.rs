@@ -15,7 +15,7 @@ use crate::format::SIZE_BYTES_MAX;
 
 const BACKUP_MARKER: &str = "keeper/bulletin.json";
 /// The folders in which brokers write.
-const FOLDERS: [&str; 5] = [
+pub(crate) const FOLDERS: [&str; 5] = [
     "keeper",
     "manifests",
     OWNER_FOLDER,
@@ -170,14 +170,17 @@ pub fn prepare_location(
 fn open_or_create(store: &Store, view: &View) -> Outcome<Catalog> {
     let open = || Catalog::open_for(store.clone(), &view.cluster_id);
     let error = match open() {
-        Err(error) if error.reason == Reason::ForeignArchive && error.hint.is_none() => error,
+        Err(error) if error.reason == Reason::ForeignArchive => error,
         opened => return opened,
     };
     let names = store.list("", None)?;
     if !names.iter().all(|name| FOLDERS.contains(&name.as_str()))
         || !are_leftovers(store, view, &names)?
     {
-        return Err(error.hint("a new archive needs an empty directory or prefix"));
+        return Err(match error.hint {
+            Some(_) => error,
+            None => error.hint("a new archive needs an empty directory or prefix"),
+        });
     }
     // The marker that may be here describes the lost archive.
     BackupMarker::default().write(store, BACKUP_MARKER)?;

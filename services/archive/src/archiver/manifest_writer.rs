@@ -78,7 +78,7 @@ impl ManifestWriter {
     pub(super) fn step(&mut self, poll: &Poll<'_>, context: &Context) {
         let outcome = self.advance(poll);
         if !context.is_stopped() {
-            report(&self.writing, poll.view, outcome);
+            report(&self.writing, poll, outcome);
         }
     }
 
@@ -136,7 +136,7 @@ impl ManifestWriter {
                 tracing::warn!("backups are incomplete: they have {lack}");
             }
         }
-        report(&self.completing, view, completeness(view, &manifest.lacks));
+        report(&self.completing, poll, completeness(view, &manifest.lacks));
         self.pending = None;
         Ok(())
     }
@@ -165,11 +165,11 @@ fn update_from<T>(
     Ok(found)
 }
 
-fn report(reporter: &Reporter, view: &View, outcome: Outcome) {
+fn report(reporter: &Reporter, poll: &Poll<'_>, outcome: Outcome) {
     match outcome {
         Ok(()) => reporter.succeeded(),
         Err(error) => {
-            reporter.failed(failure(error, view), now());
+            reporter.failed(failure(error, &poll.shared.store, poll.view), now());
         }
     }
 }

@@ -40,7 +40,7 @@ impl Job for Pruner {
             // A broker that may not delete can still write backups, so it keeps its work.
             pruned.map_err(|error| Failure {
                 kind: FailureKind::Transient,
-                ..failure(error, &view)
+                ..failure(error, &self.shared.store, &view)
             })?;
             self.last = Some(began);
         }

@@ -89,12 +89,12 @@ impl Job for CopyJob {
                 if copied.as_ref().is_err_and(is_left_to_watcher) {
                     return Ok(Next::Idle(Duration::MAX));
                 }
-                let error = copied.map_err(|error| failure(error, &view))?;
+                let error = copied.map_err(|error| failure(error, &shared.store, &view))?;
                 error.map_or(Ok(Next::Succeeded(Duration::MAX)), Err)
             }
         };
         self.share = Some(share);
-        outcome.map_err(|error| failure(error, &view))
+        outcome.map_err(|error| failure(error, &shared.store, &view))
     }
 }
 

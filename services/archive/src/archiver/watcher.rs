@@ -146,7 +146,7 @@ impl Job for Watcher {
         if polled.is_err() {
             *self.shared.request.lock() = None;
         }
-        polled.map_err(|error| failure(error, &view))
+        polled.map_err(|error| failure(error, &self.shared.store, &view))
     }
 
     fn retry_delay_max(&self) -> Duration {

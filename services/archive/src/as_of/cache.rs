@@ -33,6 +33,8 @@ pub(super) struct Summary {
     /// The offset ranges that had already been compacted when they were copied, each with the
     /// oldest cut that was still exact after that compaction.
     pub(super) compacted: Vec<(Range<i64>, WindowBound)>,
+    /// Those of the compacted ranges that stand for lost records which a repair has skipped.
+    pub(super) skipped: Vec<Range<i64>>,
 }
 
 impl ObjectCache {
@@ -97,11 +99,20 @@ impl ObjectCache {
                     .unwrap_or_default();
                 let offsets = piece.offsets.start..piece.offsets.end.min(bound.below.0);
                 if !offsets.is_empty() {
+                    // The filler of a skip has no append times, and a bound at its own end.
+                    let times = piece.append_metadata.as_ref();
+                    if times.is_some_and(|it| it.spans.is_empty())
+                        && bound.time_ms.is_some()
+                        && [bound.below.0, bound.cut.0] == [piece.offsets.end; 2]
+                    {
+                        summary.skipped.push(offsets.clone());
+                    }
                     summary.compacted.push((offsets, bound));
                 }
                 summary.first = summary.first.or_else(|| own_spans(piece).first().copied());
             }
-            Ok((size_of_val(&summary.compacted[..]), summary))
+            let size = size_of_val(&summary.compacted[..]) + size_of_val(&summary.skipped[..]);
+            Ok((size, summary))
         });
         unless_damaged(read)
     }

@@ -377,6 +377,7 @@ fn flaws_of(
     let mut complete_from = basis.start;
     let mut flaws = Vec::new();
     let mut compacted = None::<(Range<i64>, Option<i64>)>;
+    let mut is_skipped = true;
     for part in among(&log.parts()?, within) {
         let Some(summary) = log.summary(part)? else {
             let hole = match part {
@@ -415,6 +416,7 @@ fn flaws_of(
             if is_early {
                 let (all, until_ms) = compacted.get_or_insert_with(|| (offsets.clone(), None));
                 all.end = offsets.end;
+                is_skipped &= summary.skipped.contains(offsets);
                 *until_ms = bound.time_ms.max(*until_ms);
             }
         }
@@ -422,7 +424,10 @@ fn flaws_of(
     flaws.extend(compacted.map(|(offsets, until_ms)| {
         let first = offsets.start;
         let last = offsets.end - 1;
-        let mut why = format!("offsets {first} to {last} were compacted before they were archived");
+        let mut why = match is_skipped {
+            true => format!("a repair skipped lost records among offsets {first} to {last}"),
+            false => format!("offsets {first} to {last} were compacted before they were archived"),
+        };
         why.extend(until_ms.map(|ms| format!(", so cuts before {} are not exact", time_text(ms))));
         Flaw {
             partition,

@@ -1,7 +1,8 @@
 //! Writes an archive's identity file and the brokers' marker again.
 //!
 //! Both files are guards, against a foreign location and against a mount that is gone. They are
-//! therefore written only where the other objects prove whose archive it is.
+//! therefore written only where the other objects prove whose archive it is. An emptied location
+//! proves nothing, so it is filled only from a second archive, and only if the brokers name it.
 
 use std::collections::BTreeSet;
 
@@ -12,6 +13,7 @@ use ottla_store::{Marker, MarkerKind, Store, owner};
 use serde_json::Value;
 
 use super::{Live, Report};
+use crate::archiver::FOLDERS;
 use crate::catalog::{Catalog, folder};
 use crate::format::{FORMAT_WITH_BASES, Manifest, Name, SIZE_BYTES_MAX, VERSION};
 
@@ -23,6 +25,7 @@ pub(super) fn open(
     store: Store,
     mut cluster: Option<&mut Cluster>,
     all: &[Live],
+    second: Option<&Catalog>,
     report: &mut Report,
 ) -> Outcome<Catalog> {
     let own_id = match cluster.as_deref_mut() {
@@ -31,17 +34,19 @@ pub(super) fn open(
     };
     let own_id = own_id.map(|id| id.to_string());
     let catalog = match Catalog::open(store.clone()) {
-        Err(error) if error.reason == Reason::ForeignArchive => {
+        Err(error) if matches!(error.reason, Reason::ForeignArchive | Reason::NoArchive) => {
             let mut id = newest_manifest(&store)?.map(|(id, _)| id);
             if let (None, Some(cluster)) = (&id, cluster)
-                && has_start_of_a_log(&store, cluster, all)?
+                && (has_start_of_a_log(&store, cluster, all)?
+                    || may_refill(&store, cluster, own_id.as_deref(), second)?)
             {
                 id.clone_from(&own_id);
             }
             let Some(id) = id else {
                 return Err(error.hint(
                     "no backup and no first record of this cluster is there, so nothing was \
-                     written; check the URL and the mount",
+                     written; check the URL and the mount; if the brokers' own archive was \
+                     emptied, --from fills it from a second archive of this cluster",
                 ));
             };
             let owner = owner::read(&store, MarkerKind::Archive)?.map(|it| it.cluster_id);
@@ -52,7 +57,11 @@ pub(super) fn open(
                         .hint("--no-cluster repairs the archive of another cluster"),
                 );
             }
-            Catalog::write_identity_of_format(&store, &id, format_of(&store)?)?;
+            let written = Catalog::write_identity_of_format(&store, &id, format_of(&store)?);
+            written.map_err(|error| match error.hint {
+                Some(_) => error,
+                None => error.hint("check the mount; a repair creates no directory or bucket"),
+            })?;
             report.add(None, "wrote the archive's identity");
             Catalog::open(store)?
         }
@@ -134,6 +143,29 @@ fn has_start_of_a_log(store: &Store, cluster: &mut Cluster, all: &[Live]) -> Out
     Ok(false)
 }
 
+/// Whether the store is the brokers' own, has at most what their last writes left, and the second
+/// archive is this cluster's.
+fn may_refill(
+    store: &Store,
+    cluster: &mut Cluster,
+    own_id: Option<&str>,
+    second: Option<&Catalog>,
+) -> Outcome<bool> {
+    let (Some(id), Some(second)) = (own_id, second) else {
+        return Ok(false);
+    };
+    second.check(id)?;
+    let names = store.list("", None)?;
+    Ok(names.iter().all(|name| FOLDERS.contains(&name.as_str()))
+        && location(&brokers_url(cluster)?) == location(store.url()))
+}
+
+fn brokers_url(cluster: &mut Cluster) -> Outcome<String> {
+    let broker = cluster.broker_ids()?.first().copied().unwrap_or_default();
+    let url = cluster.broker_config(broker, "ottla.archive.url")?;
+    Ok(url.unwrap_or_default())
+}
+
 /// Returns whether the brokers write to this archive, and writes their marker if it is lost.
 pub(super) fn restore_marker(
     catalog: &Catalog,
@@ -150,8 +182,7 @@ pub(super) fn restore_marker(
         return Ok(true);
     }
     // A second archive of the same cluster must not get the marker.
-    let url = cluster.broker_config(broker, "ottla.archive.url")?;
-    let url = url.unwrap_or_default();
+    let url = brokers_url(cluster)?;
     if location(&url) != location(catalog.url()) {
         report.notes.push(format!(
             "no marker and no tier is repaired, because the brokers write to {}",
