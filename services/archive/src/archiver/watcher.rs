@@ -40,7 +40,9 @@ struct ArchiveState {
     /// The verified location. `None` after a failure.
     location: Option<Arc<ArchiveLocation>>,
     read_at: Instant,
+    /// The newest backup. Its losses include those of the cluster's earlier branches.
     backup: Manifest,
+    has_earlier_losses: bool,
     marker: BackupMarker,
     /// It applies until a marker has another one.
     first_coverage: Coverage,
@@ -162,6 +164,7 @@ impl ArchiveState {
             location: None,
             read_at: now(),
             backup: Manifest::default(),
+            has_earlier_losses: false,
             marker: BackupMarker::default(),
             first_coverage: Coverage::from_now(),
             initializer: Initializer::default(),
@@ -194,9 +197,16 @@ impl ArchiveState {
         };
         self.marker = BackupMarker::read(&location.catalog)?;
         if is_new || self.marker.backup_ms > self.backup.time_ms {
-            let backup = location.catalog.last_intact(i64::MAX)?;
+            let mut backup = location.catalog.last_intact(i64::MAX)?;
+            // Such losses are read again only because a prune may have ended them.
+            let earlier = match is_new || self.has_earlier_losses {
+                true => location.catalog.earlier_losses()?,
+                false => Vec::new(),
+            };
             // A manifest below a lost mount must not release any records.
             location.check()?;
+            self.has_earlier_losses = !earlier.is_empty();
+            backup.missed.extend(earlier);
             self.backup = backup;
             shared.host.release(&self.backup.topics);
         }

@@ -10,7 +10,7 @@ use ottla_store::MarkerKind;
 use ottla_store::owner::{Branch, Cause, Claim, Record};
 
 use super::Catalog;
-use crate::format::PartitionOffsets;
+use crate::format::{Missed, PartitionOffsets};
 
 const FOLDER: &str = "branches";
 
@@ -145,6 +145,17 @@ impl Catalog {
             }
         }
         claims
+    }
+
+    /// Returns the losses of the kept backups in the earlier branches of this branch's cluster. Its
+    /// own manifests do not list them, because a branch begins without backups.
+    pub(crate) fn earlier_losses(&self) -> Outcome<Vec<Missed>> {
+        let mut losses = Vec::new();
+        let claims = self.ancestry().into_iter().rev();
+        for claim in claims.take_while(|it| it.cause != Cause::TakeOver) {
+            losses.extend(self.on_branch(claim.parent).last_intact(i64::MAX)?.missed);
+        }
+        Ok(losses)
     }
 
     /// Returns whether the last backups of the claim's parent are those of the claim's cluster. A

@@ -9,7 +9,7 @@ use ottla_store::owner::{Claim, Record};
 use uuid::Uuid;
 
 use super::*;
-use crate::format::{Kind, Name, PartitionOffsets, Seal};
+use crate::format::{Kind, Missed, MissedCause, Name, PartitionOffsets, Seal};
 use crate::prune::{prune, remove_branch};
 use crate::settings::Settings;
 
@@ -330,4 +330,33 @@ fn the_tier_of_a_lost_cluster_goes_with_its_branch_unless_it_was_attached() {
         let indexes = archive.store.list(&folder, None).unwrap();
         assert_eq!(indexes.is_empty(), !is_attached);
     }
+}
+
+#[test]
+fn a_cluster_keeps_the_losses_of_its_earlier_branch_until_that_is_removed() {
+    let mut archive = Archive::new();
+    let loss = Missed {
+        topic: "events".to_owned(),
+        topic_id: id(1),
+        partition: 0,
+        offsets: 10..20,
+        cause: MissedCause::Removed,
+        time_ms: 120,
+    };
+    let manifest = Manifest {
+        time_ms: 120,
+        missed: vec![loss.clone()],
+        ..Manifest::default()
+    };
+    archive.on(0).publish(manifest).unwrap();
+    archive.split();
+    archive.record.owner = Branch(1);
+    archive.take_over();
+    let losses = |branch| archive.on(branch).earlier_losses().unwrap();
+    assert_eq!(losses(1), [loss]);
+    // Branch 3 is that of another cluster.
+    assert!(losses(0).is_empty() && losses(3).is_empty());
+
+    remove_branch(&archive.on(0), false).unwrap();
+    assert!(losses(1).is_empty());
 }
