@@ -144,9 +144,13 @@ impl Shared {
         let oracle = Arc::clone(&self.oracle);
         let clock = Arc::clone(&self.clock);
         let defect = self.defect;
+        // The branches after a mishap may be a clone's, or have other topics of the same names.
+        let has_own_branches = self.scenario.mishap.is_none();
         let apply = move |objects: &mut Objects, request: &Request| {
+            let path = &request.path;
+            let is_of_branch = path.starts_with("branches/") && path.contains("/manifests/");
             if let Operation::Put(chunks) = &request.operation
-                && request.path.starts_with("manifests/")
+                && (path.starts_with("manifests/") || (has_own_branches && is_of_branch))
             {
                 let json = chunks.concat();
                 oracle.lock().note_manifest(archive, &json, clock.wall_ms());

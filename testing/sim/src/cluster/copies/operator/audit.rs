@@ -4,11 +4,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use ottla_archive::prune::remove_branch;
 use ottla_client::cluster::Cluster;
 use ottla_client::error::Reason;
+use ottla_client::owner::{ownership, take_over};
 use ottla_client::topics;
 use ottla_platform::sleep;
 use ottla_storage::archive::folder;
+use ottla_store::MarkerKind;
 
 use super::Operator;
 use super::reads::fetch_all;
@@ -31,6 +34,9 @@ impl Operator {
         }
         // The requests that were on their way take effect first.
         sleep(Duration::from_millis(STORE_TIMEOUT_MS));
+        if let Some(side) = scenario.recovery {
+            self.until(|it| it.end_conflicts(side))?;
+        }
         self.until(Operator::repair)?;
         // The east is checked first, and after a failback it lacks what the promoted link has
         // missed. So the oracle must know those gaps by then.
@@ -72,6 +78,30 @@ impl Operator {
             return self.until(|it| it.purge_topics(Side::East));
         }
         self.clean_up(&sides)
+    }
+
+    /// A recovery of the quorum that loses the last owner record looks like a clone.
+    fn end_conflicts(&mut self, side: Side) -> Verdict {
+        let mut cluster = self.connect(side)?;
+        for kind in [MarkerKind::Archive, MarkerKind::Tables] {
+            if ownership(&mut cluster, kind)?.is_some_and(|it| it.dispute().is_some()) {
+                self.note(format!("ends a conflict in {side} with a take-over"));
+                take_over(&mut cluster, kind)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// No prune removes the branch from before such a conflict, because a clone may have stayed in
+    /// it.
+    fn remove_earlier_branches(&mut self, side: Side) -> Verdict {
+        let catalog = self.catalog(Archive::Of(side))?;
+        for branch in catalog.branches()? {
+            if branch.branch() != catalog.branch() {
+                remove_branch(&branch, false)?;
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn check_log_and_table(&mut self, side: Side, topic: &Topic) -> Verdict {
@@ -213,6 +243,9 @@ impl Operator {
             self.until(|it| it.purge_topics(side))?;
         }
         for &side in sides {
+            if self.shared.scenario.is_archived && self.shared.scenario.recovery == Some(side) {
+                self.until(|it| it.remove_earlier_branches(side))?;
+            }
             self.until(|it| it.check_objects(side))?;
             self.until(|it| it.check_health(side))?;
         }

@@ -42,6 +42,20 @@ impl Operator {
         Catalog::open(self.shared.archive(archive).store("operator"))
     }
 
+    /// Returns the branch that has the backup of this time, or else the owner's.
+    fn branch_with(&self, archive: Archive, time_ms: i64) -> Outcome<Catalog> {
+        let catalog = self.catalog(archive)?;
+        if catalog.owner().is_some_and(|it| !it.claims.is_empty()) {
+            for branch in catalog.branches()? {
+                let found = branch.times(time_ms..=time_ms)?.next().transpose()?;
+                if found.is_some() {
+                    return Ok(branch);
+                }
+            }
+        }
+        Ok(catalog)
+    }
+
     pub(super) fn kept_backups(&self, archive: Archive) -> Vec<Backup> {
         let now_ms = self.shared.now_ms();
         self.shared.oracle.lock().kept_backups(archive, now_ms)
@@ -117,7 +131,10 @@ impl Operator {
     pub(super) fn read_archive(&mut self, side: Side) -> Verdict<Vec<Reading>> {
         let archive = Archive::Of(side);
         let catalog = self.catalog(archive)?;
-        let stored_ms = catalog.times(0..=i64::MAX)?.collect::<Outcome<Vec<_>>>()?;
+        let mut stored_ms = Vec::new();
+        for branch in catalog.branches()? {
+            stored_ms.extend(branch.times(0..=i64::MAX)?.collect::<Outcome<Vec<_>>>()?);
+        }
         let mut all = Vec::new();
         let mut topics_by_time = BTreeMap::<i64, Vec<&'static str>>::new();
         for topic in self.shared.scenario.topics_in(side) {
@@ -186,7 +203,7 @@ impl Operator {
             ..RestoreRequest::default()
         };
         let target = self.any_side();
-        let catalog = self.catalog(wanted.archive)?;
+        let catalog = self.branch_with(wanted.archive, wanted.time_ms)?;
         let mut cluster = self.connect(target)?;
         let mut plan = restore::prepare(&catalog, &mut cluster, &request, self.shared.now_ms())?;
         if let Some(obstacle) = plan.obstacles.pop() {
