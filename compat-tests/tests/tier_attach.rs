@@ -427,3 +427,97 @@ fn the_newer_index_of_another_cluster_gives_none_of_its_own_records() -> Result<
     site.attach("--branch 0")?;
     site.has(0..2000)
 }
+
+/// Returns the records objects of branch 0 that have the record with this number.
+fn first_branch_objects(archive: &Path, number: i64) -> Vec<PathBuf> {
+    let mut objects = files(archive, "records");
+    objects.retain(|object| {
+        let name = object.file_name().unwrap_or_default().to_string_lossy();
+        let bytes = std::fs::read(object).unwrap_or_default();
+        name.starts_with("000000-") && String::from_utf8_lossy(&bytes).contains(&value(number))
+    });
+    objects
+}
+
+/// Trims the topic, and waits until the tier has deleted the last object of branch 1.
+fn trim_all(site: &Site, end: i64) -> Result<()> {
+    let is_last = |object: &PathBuf| {
+        let name = object.file_name().unwrap_or_default().to_string_lossy();
+        name.starts_with(&format!("1000100000-{end:020}-"))
+    };
+    // The oldest topic sorts first.
+    let last = files(&site.archive, "records").into_iter().find(is_last);
+    let last = last.context("the last object")?;
+    site.run(&format!("topic trim t --before {end} --yes"))?;
+    until_true("the last object is deleted", || Ok(!last.exists()))
+}
+
+#[test]
+fn a_tier_that_a_copy_of_the_disk_lacks_stays_until_its_branch_is_removed() -> Result<()> {
+    let (archive, old) = (tempfile::tempdir()?, tempfile::tempdir()?);
+    let copy = |from: &Path, to: &Path| {
+        let mut command = std::process::Command::new("cp");
+        ottla_testkit::process::run_ok(command.arg("-aT").arg(from).arg(to), b"")
+    };
+    let mut site = Site::first_excluding(&archive, "t")?;
+    site.run("topic create other -p 1")?;
+    site.produce(0..300)?;
+    site.releases(300)?;
+    let settings = site.broker.stop()?;
+    copy(&settings.data(), old.path())?;
+    site.broker = Broker::start(settings)?;
+    site.produce(300..700)?;
+    site.releases(700)?;
+    site.wait_for_backup()?;
+    let settings = site.broker.stop()?;
+    std::fs::remove_dir_all(settings.data())?;
+    copy(old.path(), &settings.data())?;
+    site.broker = Broker::start(settings)?;
+    site.produce(5000..5100)?;
+    site.releases(400)?;
+    site.run("backup take-over")?;
+    site.run("topic config t --set file.delete.delay.ms=0")?;
+    // The restart ends the longer delay of the earlier garbage.
+    site.broker = Broker::start(site.broker.stop()?)?;
+    site.wait_for_backup()?;
+    let restores = |name: &str, options: &str, numbers: Vec<i64>| -> Result<()> {
+        site.run(&format!("backup restore --rename t={name} {options}"))?;
+        let records = client::read_to_end(site.broker.bootstrap(), name, 0, &[])?;
+        let found = records.into_iter().map(|it| it.value.unwrap_or_default());
+        let expected = numbers.into_iter().map(|it| value(it).into_bytes());
+        ensure!(found.eq(expected), "{name} has other records");
+        Ok(())
+    };
+    restores("own", "--branch 1", (0..300).chain(5000..5100).collect())?;
+    // The other side's log needs the common records too.
+    trim_all(&site, 400)?;
+    restores("lost", "--branch 0", (0..700).collect())?;
+
+    site.run("backup prune --remove-branch 0")?;
+    // A new leader sweeps at once.
+    site.broker = Broker::start(site.broker.stop()?)?;
+    until_true("the removed branch has no objects", || {
+        Ok([100, 500]
+            .iter()
+            .all(|it| first_branch_objects(archive.path(), *it).is_empty()))
+    })
+}
+
+#[test]
+fn retention_frees_an_attached_tier_without_backups() -> Result<()> {
+    let archive = tempfile::tempdir()?;
+    let site = Site::first_excluding(&archive, "t")?;
+    site.run("topic create other -p 1")?;
+    site.run("topic config t --set file.delete.delay.ms=0")?;
+    site.produce(0..1000)?;
+    site.releases(1000)?;
+    site.wait_for_backup()?;
+    let site = site.lose()?;
+    site.run("backup take-over")?;
+    ensure!(site.attach("")? > 0);
+    ensure!(!first_branch_objects(archive.path(), 100).is_empty());
+    site.run("topic trim t --before 1000 --yes")?;
+    until_true("the attached objects are deleted", || {
+        Ok(first_branch_objects(archive.path(), 100).is_empty())
+    })
+}

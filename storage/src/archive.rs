@@ -18,7 +18,9 @@ pub use name::{Kind, Name, Seal};
 pub use object::{
     Draft, Piece, PieceLayout, batches, decode, decode_head, decode_layout, last_batch,
 };
-pub use tier_names::{IndexName, TIER_FOLDER, index_folder};
+pub use tier_names::{
+    IndexName, LEFT_OUT_PREFIX, REMOVED_BRANCHES_FOLDER, TIER_FOLDER, forks_folder, index_folder,
+};
 
 /// The format version. Increment it when an older program would misread an archive. New JSON fields
 /// do not require that.

@@ -48,7 +48,9 @@ impl Tier {
         }
         for of in self.partitions_in(TIER_FOLDER, id).await? {
             let folder = index_folder(of);
-            let names = self.list(&folder, None).await?;
+            let others = self.other_branches(of).await?;
+            let mut names = self.list(&folder, None).await?;
+            names.retain(|name| !others.need_index(name));
             let paths = Vec::from_iter(names.iter().map(|name| format!("{folder}/{name}")));
             self.delete_all(&paths).await?;
         }
@@ -61,14 +63,16 @@ impl Tier {
         Ok(names.iter().filter_map(partition).collect())
     }
 
-    /// Returns whether the partition had any records object.
+    /// Returns whether the partition had any records object that no other branch needs.
     async fn clean_partition(&self, of: PartitionId) -> Result<bool, TierError> {
         let folder = folder(of);
+        let others = self.other_branches(of).await?;
         let mut cursor = String::new();
         let mut had_records = false;
         loop {
             let mut texts = self.list(&folder, Some((&cursor, PAGE_NAMES))).await?;
-            let names = Vec::from_iter(texts.iter().filter_map(|text| Name::parse(text)));
+            let mut names = Vec::from_iter(texts.iter().filter_map(|text| Name::parse(text)));
+            names.retain(|name| !others.need_records(name));
             let Some(last) = texts.pop() else {
                 return Ok(had_records);
             };

@@ -14,6 +14,17 @@ pub fn index_folder((topic_id, partition): (TopicId, i32)) -> String {
     format!("{TIER_FOLDER}/{}/{partition}", topic_id.0)
 }
 
+/// The folder that has a note for each branch whose tiers need not be kept. Its name is the number.
+pub const REMOVED_BRANCHES_FOLDER: &str = "forks/removed";
+/// With a branch's number, the name of a note that a partition was attached without its records.
+pub const LEFT_OUT_PREFIX: &str = "without-";
+
+/// Returns the folder of the notes about a partition's branches. They are apart from the index,
+/// because they are needed when that is lost.
+pub fn forks_folder((topic_id, partition): (TopicId, i32)) -> String {
+    format!("forks/{}/{partition}", topic_id.0)
+}
+
 /// The name of a root or a page of a tier's index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IndexName {

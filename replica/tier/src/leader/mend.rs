@@ -311,7 +311,7 @@ impl Leader<'_> {
         for object in objects {
             let generation = object.name.generation;
             let end = object.name.offsets.end.min(offsets.end);
-            let end = end.min(lineage.end_of(generation));
+            let end = end.min(lineage.forks.end_of(generation));
             if end <= offsets.start {
                 continue;
             }
@@ -326,7 +326,7 @@ impl Leader<'_> {
             // If two clusters have written the same offsets, nothing tells which object is whose.
             let mut is_disputed = false;
             for other in objects {
-                if lineage.is_shared(generation)
+                if lineage.forks.is_shared(generation)
                     && other != object
                     && other.name.generation == generation
                     && let Some(theirs) = self.intact(other, offsets.start..end).await?

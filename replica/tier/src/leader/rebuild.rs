@@ -147,10 +147,10 @@ impl Leader<'_> {
             ..
         } = survey;
         let lineage = self.lineage().await?;
-        if !lineage.has_note {
+        if !lineage.forks.has_note {
             self.note_fork(self.state.index.end.0).await?;
         }
-        objects.retain(|it| it.name.offsets.start < lineage.end_of(it.name.generation));
+        objects.retain(|it| it.name.offsets.start < lineage.forks.end_of(it.name.generation));
         let newest = objects.iter().map(|it| it.name.generation).max();
         let has_root = root.is_some();
         let mut edit = self.empty_index(root, newest.unwrap_or(0), lineage.branch);

@@ -4,7 +4,7 @@
 //!
 //! The listing precedes a commit. If the commit succeeds, this broker was the only writer while it
 //! listed, and no earlier attempt can still be committed. So no index will ever list the objects
-//! that this one does not.
+//! that this one does not, except for the index of another branch.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -40,7 +40,13 @@ impl Leader<'_> {
         self.check_mark().await?;
         let tier = self.tier;
         let of = self.of;
-        let root = tier.root(of, &self.state).await?;
+        let mut root = tier.root(of, &self.state).await?;
+        // Only the note of the fork tells this log's objects from those of a clone.
+        if self.state.index.root.is_some() && !self.generations()?.contains(&root.generation) {
+            let edit = self.edit().await?;
+            self.save(edit).await?;
+            root = tier.root(of, &self.state).await?;
+        }
         let is_archived = tier.hold.is_archived(&self.partition.topic);
         let is_backed_up = is_archived || tier.has_backup(of.0).await?;
         let cursor = match &sweep.cursor {
@@ -88,8 +94,12 @@ impl Leader<'_> {
         };
         let spare = names.into_iter().filter(is_spare);
         let mut garbage = Vec::from_iter(spare.filter_map(|it| classify(&root, it, is_backed_up)));
-        if last.is_none() {
-            garbage.extend(self.spare_index_objects(&root).await?);
+        if last.is_none() || !garbage.is_empty() {
+            let others = tier.other_branches(of).await?;
+            if last.is_none() {
+                garbage.extend(self.spare_index_objects(&root, &others.released).await?);
+            }
+            garbage.retain(|one| !one.is_needed_by(&others));
         }
         // A restore that has attached a lost tier still reads its index and its last objects.
         if !garbage.is_empty() && !self.view.config.is_being_restored {
@@ -108,14 +118,18 @@ impl Leader<'_> {
         Ok(sweep.cursor.is_none())
     }
 
-    async fn spare_index_objects(&self, root: &Root) -> Result<Vec<Garbage>, TierError> {
+    async fn spare_index_objects(
+        &self,
+        root: &Root,
+        released: &[IndexName],
+    ) -> Result<Vec<Garbage>, TierError> {
         let index = &self.state.index;
         let texts = self.tier.list(&index_folder(self.of), None).await?;
         let current = index.root.as_deref().and_then(IndexName::parse);
         let used = BTreeSet::from_iter(root.pages.iter().map(|page| page.name.checksum));
         // A higher version is not from a failed attempt, but from commits that the metadata lost.
         let is_spare = |name: &IndexName| {
-            name.version <= index.version + 1
+            (name.version <= index.version + 1 || released.contains(name))
                 && Some(*name) != current
                 && !used.contains(&name.checksum)
         };

@@ -6,8 +6,10 @@ use std::collections::BTreeSet;
 
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_protocol::types::TopicId;
-use ottla_storage::archive::{IndexName, RECORDS_FOLDER, checksum, index_folder};
-use ottla_store::owner::Branch;
+use ottla_storage::archive::{
+    IndexName, RECORDS_FOLDER, REMOVED_BRANCHES_FOLDER, checksum, index_folder,
+};
+use ottla_store::owner::{Branch, Cause};
 
 use super::lost_tiers::LostTiers;
 use super::{REMOVED_MS, Report, is_removed, shows_gone};
@@ -84,7 +86,16 @@ fn remove(catalog: &Catalog, is_named: bool, dry_run: bool, report: &mut Report)
         before_ms: REMOVED_MS,
         except_ms: BTreeSet::new(),
     };
-    if !dry_run && catalog.pruned()? != removed {
+    let is_new = catalog.pruned()? != removed;
+    // No backup shows whether a side of a conflict has left tiered records in the common branch.
+    let mut claims = catalog.claims().iter();
+    let is_shared = claims.any(|it| (it.parent, it.cause) == (catalog.branch(), Cause::Conflict));
+    if !dry_run && (is_named || is_new && !is_shared) {
+        // Only the owner's brokers know which index is in use, so they delete the others.
+        let note = format!("{REMOVED_BRANCHES_FOLDER}/{}", catalog.branch());
+        catalog.store.put(&note, Vec::new())?;
+    }
+    if !dry_run && is_new {
         catalog.put_pruned(&removed)?;
     }
     let owner = catalog.owner().map_or(Branch::FIRST, |record| record.owner);

@@ -6,6 +6,7 @@ use ottla_client::error::Outcome;
 use ottla_protocol::types::TopicId;
 use ottla_storage::archive::index::{Entry, Page, Root};
 use ottla_storage::archive::{IndexName, checksum, index_folder};
+use ottla_store::owner::Branch;
 use serde::de::DeserializeOwned;
 
 use crate::catalog::Catalog;
@@ -28,7 +29,7 @@ struct Superseded {
 impl InUse {
     /// Call it after listing the objects: a tier writes its first root before its first object.
     pub(super) fn read(catalog: &Catalog, of: (TopicId, i32)) -> Outcome<InUse> {
-        let index = catalog.store.list(&index_folder(of), None)?;
+        let index = without_other_branches(catalog, of)?;
         let start = |text: &String| match IndexName::parse(text) {
             Some(name) => name.is_root.then_some(name.from),
             // A later version may name its roots differently.
@@ -83,6 +84,27 @@ impl Superseded {
             && name.size_bytes().is_some()
             && !self.listed.contains(&name.to_string())
     }
+}
+
+/// Lists the index. Once the owner has a root, those of other branches do not count: they may stay
+/// for long, and list none of its objects.
+fn without_other_branches(catalog: &Catalog, of: (TopicId, i32)) -> Outcome<Vec<String>> {
+    let mut index = catalog.store.list(&index_folder(of), None)?;
+    let own = catalog.branch();
+    if own.is_first() || catalog.owner().map(|it| it.owner) != Some(own) {
+        return Ok(index);
+    }
+    let mut has_own = false;
+    let mut others = BTreeSet::new();
+    for text in index.iter().filter(|text| text.ends_with(".root")) {
+        match read_index::<Root>(catalog, of, text)? {
+            Some(root) if Branch::of_generation(root.generation) == own => has_own = true,
+            Some(_) => others.extend([text.clone()]),
+            None => {}
+        }
+    }
+    index.retain(|text| !(has_own && others.contains(text)));
+    Ok(index)
 }
 
 /// Returns `None` if the root or page is gone, damaged, or of a later version.

@@ -10,7 +10,7 @@ use ottla_protocol::private_tags::ATTACH_TAG;
 use ottla_protocol::tiering::{AttachedTier, Attachment};
 use ottla_protocol::types::Offset;
 use ottla_storage::archive::index::{self, Entry, Page, PageRef, Root};
-use ottla_storage::archive::{IndexName, index_folder};
+use ottla_storage::archive::{IndexName, LEFT_OUT_PREFIX, forks_folder, index_folder};
 use serde::Serialize;
 
 use super::{AT_ONCE, Attached, PartitionId, Prefix};
@@ -40,6 +40,7 @@ pub(in crate::restore) fn create_topic(
         |(), &(partition, (log, prefix))| match catalog {
             Some(catalog) => {
                 let of = (source.id, partition);
+                note_left_out(catalog, of, attached)?;
                 write_index(catalog, of, log.offsets.start, generation, prefix)
             }
             None => Ok(AttachedTier::default()),
@@ -73,6 +74,19 @@ pub(in crate::restore) fn create_topic(
             _ => Some(refused("the brokers are of an earlier release".to_owned())),
         },
     )
+}
+
+/// Notes the branches that the target follows but that are not restored, so that it keeps their
+/// objects.
+fn note_left_out(catalog: &Catalog, of: PartitionId, attached: &Attached) -> Outcome {
+    let restored = catalog.ancestry();
+    for claim in catalog.on_branch(attached.branch).ancestry() {
+        if claim.branch != attached.branch && !restored.contains(&claim) {
+            let note = format!("{}/{LEFT_OUT_PREFIX}{}", forks_folder(of), claim.branch);
+            catalog.store.put(&note, Vec::new())?;
+        }
+    }
+    Ok(())
 }
 
 fn write_index(

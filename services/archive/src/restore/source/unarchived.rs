@@ -307,7 +307,8 @@ fn read_log(
     Ok((log, index, unindexed))
 }
 
-/// Returns the newest index that one of the branches has written, unless a part of it is lost.
+/// Returns the newest index of the latest of the branches, unless a part of it is lost. The other
+/// side of a conflict may have left a higher version in an earlier branch.
 /// Fails if only other branches have one, because they delete the objects that they do not need.
 fn newest_index(
     catalog: &Catalog,
@@ -318,6 +319,7 @@ fn newest_index(
     let texts = catalog.store.list(&folder, None)?;
     let names = texts.iter().rev().filter_map(|it| IndexName::parse(it));
     let mut other = None;
+    let mut latest: Option<(Branch, Root)> = None;
     for name in names.filter(|name| name.is_root) {
         let root = catalog.decoded(&format!("{folder}/{name}"), name.size_bytes, |bytes| {
             Root::decode(&name, bytes).map_err(String::from)
@@ -328,8 +330,14 @@ fn newest_index(
         let branch = Branch::of_generation(root.generation);
         if !branches.contains(&branch) {
             other = other.or(Some(branch.0));
-            continue;
+        } else if latest.as_ref().is_none_or(|(found, _)| *found < branch) {
+            latest = Some((branch, root));
         }
+        if branch == catalog.branch() {
+            break;
+        }
+    }
+    if let Some((_, root)) = latest {
         let pages = in_parallel(&root.pages, |page| {
             let name = page.name;
             let page = catalog.decoded(&format!("{folder}/{name}"), name.size_bytes, |bytes| {
