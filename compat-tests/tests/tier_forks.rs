@@ -71,6 +71,7 @@ fn both_sides_of_a_conflict_keep_their_records_and_a_restore_asks_which_is_meant
     let asked = ottla(address, "backup restore --rename t=r")?;
     let text = asked.all();
     ensure!(!asked.status.success() && text.contains("E2204"), "{text}");
+    ensure!(text.matches("it is this cluster's").count() == 1, "{text}");
     let refused = ottla(address, "backup create")?.all();
     ensure!(refused.contains("E2207"), "{refused}");
     let mut restored = Vec::new();

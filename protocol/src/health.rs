@@ -204,9 +204,11 @@ kinds! {
         "if this cluster replaces the other one for good, run `ottla backup take-over`; otherwise \
          give it a store of its own. Until then retention and compaction wait";
     STORE_CONFLICT "store_conflict" Degraded
-        "A clone of this cluster has written to its store, so deletions and tables have stopped"
-        "stop the cluster that is the copy, then run `ottla backup take-over` on the one that \
-         stays, and never on the copy";
+        "The cluster has a clone, or its data was put back to an older copy, so deletions from its \
+         store and tables have stopped"
+        "if there is a clone, stop it; then run `ottla backup take-over` on the cluster that \
+         stays, and never on the clone. It shows how to restore the records that this cluster \
+         may lack";
     STORE_DELETIONS_WAIT "store_deletions_wait" Remark
         "The cluster has started on other hosts or directories, so for four days it deletes \
          nothing from its store"

@@ -91,10 +91,40 @@ fn a_clone_and_its_original_both_back_up_until_one_takes_over() -> Result<()> {
         reports(broker, "store_conflict", true)?;
         has_backups(&vault.join(branch))?;
     }
-    ensure!(take_over(&production)?.contains("now owns the archive"));
+    let said = take_over(&production)?;
+    ensure!(said.contains("now owns the archive"), "{said}");
+    ensure!(said.contains("backup restore --branch"), "{said}");
     reports(&production, "store_conflict", false)?;
     reports(&staging, "store_not_owned", true)?;
     refuses(&staging, "create", "another cluster has taken")
+}
+
+#[test]
+fn a_restore_asks_if_a_clone_may_have_written_the_last_backups() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let vault = folder.path().join("vault");
+    let production = with_a_topic(settings(folder.path(), "production")?)?;
+    let list = |options: &str| ottla(&format!("backup list {}{options}", vault.display()));
+    let names_topic = |text: String| text.split_whitespace().any(|word| word == "t");
+    let has_topic = || Ok(list(" --topics t").is_ok_and(names_topic));
+    until_true("a backup of the topic", has_topic)?;
+    let (production, staging) = (production.stop()?, settings(folder.path(), "staging")?);
+    copy_disk(&production, &staging)?;
+    let staging = Broker::start(staging)?;
+    until_true("the move is listed", || {
+        Ok(list("")?.contains("may be a clone"))
+    })?;
+    staging.kill()?;
+
+    let rebuilt = Broker::start(settings(folder.path(), "rebuilt")?)?;
+    take_over(&rebuilt)?;
+    refuses(&rebuilt, "restore", "gives the state before")?;
+    let said = ottla(&format!(
+        "backup restore --branch 0 -b {}",
+        rebuilt.bootstrap()
+    ))?;
+    ensure!(said.contains("may be a clone"), "{said}");
+    Ok(())
 }
 
 #[test]

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 pub use checker::{Checker, Markers, Metadata};
 pub use ownership::{Dispute, Member, Ownership, Role};
-pub use record::{Cause, Claim, Record, read};
+pub use record::{Cause, Claim, Move, Record, read};
 
 /// One line of writers. The first owner, and an archive without owner records, have branch 0.
 #[derive(

@@ -164,12 +164,21 @@ fn a_clone_that_wins_the_race_and_its_original_both_go_on_in_new_branches() {
     assert!(clone.check());
     assert_eq!(clone.standing_in(0), Standing::Unknown);
     original.becomes(owns(1, true));
+    assert_eq!(newest(&fake).rivals_of(Branch(1)), [Branch(0)]);
     clone.becomes(owns(2, true));
     production.ask_to_take_over();
     original.becomes(owns(1, false));
     clone.becomes(Standing::Stranger);
     let record = newest(&fake);
     assert_eq!((record.owner, record.conflict_ms), (Branch(1), None));
+    assert_eq!(record.rivals_of(Branch(1)), [Branch(2)]);
+
+    let own_store = Fake::immediate("/other");
+    let mut clone = staging.start(&own_store);
+    clone.markers = Markers::None;
+    clone.becomes(owns(0, false));
+    let first = newest(&own_store);
+    assert!(first.claims.is_empty() && first.lineage != record.lineage);
 }
 
 #[test]
@@ -199,8 +208,13 @@ fn only_a_start_of_the_whole_cluster_waits_and_it_waits_long_at_another_place() 
         assert!((0..5).any(|_| first.check() && second.standing_in(0).may_write()));
         assert_eq!(cluster.ownership().delete_from_ms, delete_from_ms);
     }
+    assert!(first.check() && newest(&fake).moves.is_empty());
     let mut moved = cluster.start_at(&fake, 1, 7);
     moved.becomes(owns(0, false));
+    assert!(moved.checker.is_due(&cluster, PERIOD).unwrap());
+    assert!(moved.check() && moved.check());
+    assert_eq!(newest(&fake).moves.len(), 1);
+    assert_eq!(cluster.ownership().unrecorded_move_ms, None);
     assert!(!moved.standing_in(3 * DAY_MS).may_delete());
 }
 
@@ -219,6 +233,7 @@ fn a_take_over_ends_the_wait_after_one_move_and_deposes_the_original() {
         moved.becomes(owns(0, false));
         assert!(moved.standing_in(MINUTE_MS).may_delete());
         assert!(!cluster.ownership().awaits_take_over());
+        assert!(newest(&fake).moves.is_empty());
     }
     original.start(&fake).becomes(Standing::Stranger);
 }

@@ -19,6 +19,7 @@ use crate::format::{FORMAT_WITH_BASES, VERSION};
 mod branches;
 mod inherited;
 mod manifests;
+mod moves;
 mod objects;
 mod parts;
 mod pruned;

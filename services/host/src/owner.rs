@@ -299,7 +299,10 @@ impl OwnerJob {
                         (health::STORE_NOT_OWNED, "is the archive of another cluster")
                     }
                     Dispute::Stranger => (health::STORE_NOT_OWNED, "belongs to another cluster"),
-                    Dispute::Conflict => (health::STORE_CONFLICT, "has a second writer"),
+                    Dispute::Conflict => (
+                        health::STORE_CONFLICT,
+                        "has writes that this cluster does not know",
+                    ),
                 };
                 (dispute, report(kind, format!("{url} {what}")))
             });

@@ -44,6 +44,11 @@ pub(super) fn run(args: &ListArgs, client: &ClientArgs) -> Outcome {
     for branch in branches.iter().filter(|_| has_branches) {
         notice!("{}", branch.origin());
     }
+    for branch in &branches {
+        for note in branch.move_notes(i64::MAX)? {
+            notice!("{note}");
+        }
+    }
     if !args.topics.is_empty() {
         let shown = branches.last().unwrap_or(&catalog);
         if branches.len() > 1 {

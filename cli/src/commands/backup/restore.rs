@@ -142,6 +142,9 @@ pub(super) fn run(args: &RestoreArgs, client: &ClientArgs) -> Outcome {
     }
     let plan = restore::prepare(&catalog, &mut cluster, &request, now_ms)?;
     drop(cluster);
+    for note in catalog.move_notes(request.time_ms.unwrap_or(i64::MAX))? {
+        log_notice(&note);
+    }
     show(&plan, client.output);
     first_of(plan.obstacles.clone(), 0)?;
     if args.dry_run {

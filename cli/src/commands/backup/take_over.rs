@@ -2,10 +2,11 @@
 
 use ottla_client::owner::{ownership, store_name, take_over};
 use ottla_store::MarkerKind;
+use ottla_store::owner::{Dispute, Ownership};
 
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, cells, put};
+use crate::output::{OutputFormat, Table, cells, notice, put};
 
 pub(super) fn run(client: &ClientArgs) -> Outcome {
     let mut cluster = client.connect()?;
@@ -29,6 +30,7 @@ pub(super) fn run(client: &ClientArgs) -> Outcome {
     }
     let mut table = Table::new(&["store", "branch", "taken_over"]);
     for kind in kinds.into_iter().flatten() {
+        let before = ownership(&mut cluster, kind)?.unwrap_or_default();
         let (state, is_new) = take_over(&mut cluster, kind)?;
         let (name, branch) = (store_name(kind), u64::from(state.branch.0));
         table.row(cells![name, branch, is_new]);
@@ -38,9 +40,26 @@ pub(super) fn run(client: &ClientArgs) -> Outcome {
                 "this cluster {verb} owns the {name}, and writes branch {branch}\n"
             ));
         }
+        let had_conflict =
+            before.dispute() == Some(Dispute::Conflict) || before.branch != state.branch;
+        if is_new && had_conflict && kind == MarkerKind::Archive {
+            name_rivals(&state);
+        }
     }
     if client.output != OutputFormat::Table {
         table.print(client.output);
     }
     Ok(())
+}
+
+/// The other side of a conflict may be this cluster itself, before its data was put back.
+fn name_rivals(state: &Ownership) {
+    for rival in state.last.iter().flat_map(|it| it.rivals_of(state.branch)) {
+        notice!(
+            "branch {rival} has the records of the other writer, which this cluster may lack. If \
+             that was this cluster before its data was put back to an older copy, `ottla backup \
+             restore --branch {rival} --suffix -branch{rival} --no-groups` returns them in new \
+             topics"
+        );
+    }
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use ottla_platform::{elapsed, now, random_bytes, wall_ms};
 
 use super::record::{self, folder};
-use super::{Branch, Cause, Claim, Member, Ownership, Record, Role};
+use super::{Branch, Cause, Claim, Member, Move, Ownership, Record, Role};
 use crate::{MarkerKind, Store, StoreError, StoreErrorKind, StoreResult};
 
 /// The cluster writes a record after this many periods, so that an older clone is noticed at once.
@@ -19,14 +19,12 @@ const KEPT_RECORDS: u64 = 8;
 const DELETIONS_MAX: usize = 32;
 /// The metadata has the last record, and limits its size.
 const CLAIMS_MAX: usize = 200;
+const MOVES_MAX: usize = 8;
 const PERIOD_MS_MAX: u64 = 60_000;
 /// The time that a rival needs to leave its mark, once it has looked.
 const REACTION: Duration = Duration::from_millis(500);
 /// Deletions wait this many times as long as writes.
 const DELETION_WAITS: u32 = 3;
-/// How long a cluster that has started on other hosts or directories deletes nothing. It may be a
-/// clone of a cluster that is down, which may last for a long weekend.
-const MOVED_WAIT_MS: i64 = 4 * 24 * 3_600_000;
 
 /// The cluster's metadata about one store.
 pub trait Metadata {
@@ -54,6 +52,8 @@ pub enum Markers {
 enum Verdict {
     /// No other cluster has written in this cluster's branch.
     Ours,
+    /// The cluster has left a disputed store for a new one, to which the dispute does not apply.
+    NewStore,
     Rival,
     Stranger,
 }
@@ -219,7 +219,9 @@ impl Checker {
             || match state.role {
                 Role::Undecided | Role::Claiming => true,
                 Role::Writer => {
-                    state.intent.is_some() || state.last.as_ref().is_some_and(has_new_period)
+                    state.intent.is_some()
+                        || state.unrecorded_move_ms.is_some()
+                        || state.last.as_ref().is_some_and(has_new_period)
                 }
                 Role::Stranger => false,
             }
@@ -236,7 +238,10 @@ impl Checker {
     fn admit(&self, state: &mut Ownership) {
         if !state.admits(self.node_id, self.run) {
             if state.members.values().any(|member| member.has_moved) {
-                state.moved_until_ms = wall_ms().saturating_add(MOVED_WAIT_MS);
+                state.moved_until_ms = wall_ms().saturating_add(Move::WAIT_MS);
+                // The last record was written after the start, and before this admission.
+                let started_ms = state.last.as_ref().map(|last| last.time_ms);
+                state.unrecorded_move_ms = state.unrecorded_move_ms.or(started_ms);
             }
             hold_deletions(state, self.progress.wait * (DELETION_WAITS - 1));
         }
@@ -273,6 +278,10 @@ impl Checker {
             new.branch = branch;
             new.last = Some(of.clone());
             new.intent = None;
+            let is_recorded = |time_ms: i64| of.moves.iter().any(|it| it.time_ms == time_ms);
+            if has_taken_over || new.unrecorded_move_ms.is_some_and(is_recorded) {
+                new.unrecorded_move_ms = None;
+            }
             if has_taken_over {
                 hold_deletions(new, self.notice * DELETION_WAITS);
                 new.moved_until_ms = 0;
@@ -381,6 +390,9 @@ fn judge(state: &Ownership, newest: Option<Record>, markers: Markers) -> (Verdic
         {
             return (Verdict::Stranger, Record::default());
         }
+        (None, _) if markers == Markers::None && state.dispute().is_some() => {
+            return (Verdict::NewStore, Record::default());
+        }
         (None, last) => return (Verdict::Ours, last.clone().unwrap_or_default()),
         (Some(newest), last) => (newest, last.as_ref()),
     };
@@ -411,14 +423,23 @@ impl Plan {
         let time_ms = wall_ms();
         let lineage = state.last.as_ref().map(|last| last.lineage);
         let origin = match self.verdict {
-            Verdict::Ours => None,
+            Verdict::Ours | Verdict::NewStore => None,
             Verdict::Rival => Some((Cause::Conflict, state.branch)),
             Verdict::Stranger if lineage == Some(record.lineage) => {
                 Some((Cause::Return, state.branch))
             }
             Verdict::Stranger => Some((Cause::TakeOver, record.owner)),
         };
-        let mut branch = state.branch;
+        let mut branch = match self.verdict {
+            Verdict::NewStore => Branch::FIRST,
+            _ => state.branch,
+        };
+        if let Some(time_ms) = state.unrecorded_move_ms {
+            record.moves.push(Move { branch, time_ms });
+            if record.moves.len() > MOVES_MAX {
+                record.moves.remove(0);
+            }
+        }
         // A rival that finds its branch without a writer claims a new one too.
         record.writers.retain(|(of, _)| *of != branch);
         if let Some((cause, parent)) = origin {
@@ -440,6 +461,7 @@ impl Plan {
         }
         if self.takes_over {
             record.writers.clear();
+            record.moves.retain(|it| it.branch != branch);
             record.conflict_ms = None;
             record.owner = branch;
             record.take_overs = record.take_overs.saturating_add(1);

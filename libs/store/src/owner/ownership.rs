@@ -26,6 +26,8 @@ pub struct Ownership {
     /// If it is not 0, the whole cluster has started at another place, so it may be a clone of one
     /// that is down. Nothing is deleted before this wall clock time or a take-over.
     pub moved_until_ms: i64,
+    /// The time of a move that no owner record has yet.
+    pub unrecorded_move_ms: Option<i64>,
     pub ignores_conditional_writes: bool,
     /// The brokers that have the store, by id.
     pub members: BTreeMap<i32, Member>,

@@ -30,9 +30,41 @@ pub struct Record {
     pub claims: Vec<Claim>,
     /// The branches that may write, each with the random token of its last record.
     pub writers: Vec<(Branch, u64)>,
+    /// The last moves that no take-over has confirmed, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub moves: Vec<Move>,
+}
+
+/// The writer of a branch has started on other hosts or directories, so it may be a clone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Move {
+    pub branch: Branch,
+    /// The writer had started by this time, and had written no backup yet.
+    pub time_ms: i64,
+}
+
+impl Move {
+    /// How long a cluster that has moved deletes nothing. It may be a clone of a cluster that is
+    /// down, which may last for a long weekend.
+    pub const WAIT_MS: i64 = 4 * 24 * 3_600_000;
 }
 
 impl Record {
+    /// Returns the branches of the other sides of the conflict in which `branch` began. A side that
+    /// has claimed no branch has stayed in the parent.
+    pub fn rivals_of(&self, branch: Branch) -> Vec<Branch> {
+        let sides = || self.claims.iter().filter(|it| it.cause == Cause::Conflict);
+        let Some(own) = sides().find(|it| it.branch == branch) else {
+            return Vec::new();
+        };
+        let others = sides().filter(|it| it.parent == own.parent && it.branch != branch);
+        let mut rivals = Vec::from_iter(others.map(|it| it.branch));
+        if rivals.is_empty() {
+            rivals.push(own.parent);
+        }
+        rivals
+    }
+
     pub(super) fn token_of(&self, branch: Branch) -> Option<u64> {
         let writer = self.writers.iter().find(|(of, _)| *of == branch);
         writer.map(|(_, token)| *token)

@@ -41,12 +41,18 @@ impl Leader<'_> {
             clock.times(),
         )?;
         self.tier.flush.arrange_replicated(partition, appended);
-        tracing::warn!(
-            ?partition,
-            offset = %self.state.covered_to(),
-            quarantine,
-            "the new leader's log lacked tiered records or their markers, and has caught up"
-        );
+        let offset = self.state.covered_to();
+        // A restore that attaches objects begins with an empty log.
+        if quarantine.is_none() && self.view.local_start == self.view.marks.log_end_offset {
+            tracing::info!(?partition, %offset, "the leader's empty log continues after its tier");
+        } else {
+            tracing::warn!(
+                ?partition,
+                %offset,
+                quarantine,
+                "the new leader's log lacked tiered records or their markers, and has caught up"
+            );
+        }
         self.tier.complete_window_unless_damaged(partition).await?;
         self.refresh()
     }

@@ -221,6 +221,13 @@ impl Catalog {
         }
     }
 
+    /// Returns the branch of this archive that the cluster has last written, if it says so.
+    pub(crate) fn branch_of(&self, cluster: &mut Cluster) -> Option<Branch> {
+        let lineage = self.owner()?.lineage;
+        let own = ownership(cluster, MarkerKind::Archive).ok()??;
+        (own.last?.lineage == lineage).then_some(own.branch)
+    }
+
     /// Says how this branch began, and whether it is the owner's.
     pub fn origin(&self) -> String {
         let claim = self.claims().iter().find(|it| it.branch == self.branch);

@@ -32,10 +32,27 @@ struct Traces {
     topics: BTreeSet<TopicId>,
     /// The archived topics of an interrupted restore, with its time.
     begun: BTreeSet<(TopicId, i64)>,
+    /// The branch that the target has written.
+    branch: Option<Branch>,
 }
 
 /// Returns the branch that a restore means if the user names none.
 pub fn choose(
+    catalog: &Catalog,
+    cluster: &mut Cluster,
+    request: &RestoreRequest,
+) -> Outcome<Catalog> {
+    let chosen = choose_by_claims(catalog, cluster, request)?;
+    let has_moves = catalog.owner().is_some_and(|it| !it.moves.is_empty());
+    // A cluster that has moved gets its own backups without a question.
+    if has_moves && request.time_ms.is_none() && catalog.branch_of(cluster) != Some(chosen.branch())
+    {
+        chosen.check_no_recent_move()?;
+    }
+    Ok(chosen)
+}
+
+fn choose_by_claims(
     catalog: &Catalog,
     cluster: &mut Cluster,
     request: &RestoreRequest,
@@ -56,6 +73,7 @@ pub fn choose(
     let traces = Traces {
         topics: topics.iter().map(|it| TopicId(it.topic_id)).collect(),
         begun: marks.values().map(|it| (it.topic_id, it.time_ms)).collect(),
+        branch: catalog.branch_of(cluster),
     };
     choose_among(catalog, all, &traces, request)
 }
@@ -81,7 +99,11 @@ fn choose_among(
     };
     let why = Vec::from_iter(lines.iter().map(|Line { catalog, last }| {
         let time = time_text(last.time_ms);
-        format!("{}; its last backup is of {time}", catalog.origin())
+        let whose = match traces.branch == Some(catalog.branch()) {
+            true => "; it is this cluster's",
+            false => "",
+        };
+        format!("{}; its last backup is of {time}{whose}", catalog.origin())
     }));
     Err(
         Error::new(Reason::AmbiguousBranch, ErrorKind::Conflict, what)

@@ -5,7 +5,7 @@ use std::ops::Range;
 use ottla_storage::archive::{IndexName, checksum, folder, index_folder};
 use ottla_store::Store;
 use ottla_store::fake::Fake;
-use ottla_store::owner::{Claim, Record};
+use ottla_store::owner::{Claim, Move, Record};
 use uuid::Uuid;
 
 use super::*;
@@ -162,6 +162,26 @@ impl Archive {
     fn objects(&self, branch: u16) -> Vec<Name> {
         self.on(branch).names((id(1), 0), None).unwrap()
     }
+}
+
+#[test]
+fn a_move_is_noted_for_later_times_and_stops_a_restore_only_while_it_is_recent() {
+    let mut archive = Archive::new();
+    archive.on(0).check_no_recent_move().unwrap();
+    archive.record.moves.push(Move {
+        branch: Branch::FIRST,
+        time_ms: 150,
+    });
+    archive.write_record();
+    archive.back_up(0, 200, &[("events", 1)]);
+    let at = format!("--at {}", time_text(100));
+    let refused = archive.on(0).check_no_recent_move().unwrap_err();
+    assert!(refused.why.unwrap().contains(&at));
+    assert!(archive.on(0).move_notes(100).unwrap().is_empty());
+    assert!(archive.on(1).move_notes(200).unwrap().is_empty());
+    archive.back_up(0, 150 + Move::WAIT_MS, &[("events", 1)]);
+    archive.on(0).check_no_recent_move().unwrap();
+    assert!(archive.on(0).move_notes(200).unwrap()[0].contains(&at));
 }
 
 #[test]
