@@ -141,6 +141,9 @@ impl Operator {
             }
             // A snapshot cannot be compared with a log that was truncated after it.
             Err(_) if oracle.events.is_unclean(side, topic.name) => {}
+            Err(Finding::NotYet(why))
+                if why.contains("so the table has stopped")
+                    && oracle.is_stopped_by_failback(health, topic.name) => {}
             Err(finding) => return Err(finding),
         }
         drop(oracle);

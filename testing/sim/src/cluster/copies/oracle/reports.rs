@@ -183,6 +183,18 @@ impl Oracle {
         may_stop && health.problems_of(copy).any(names_it)
     }
 
+    /// Whether health names a table as failing, and a failback may have truncated its log among the
+    /// records that were removed before. A log table has the only copy of those, so it stops.
+    pub(crate) fn is_stopped_by_failback(&self, health: &Health, name: &str) -> bool {
+        let topic = self.find_topic(name).unwrap_or_default();
+        let removes_records = topic.retention_ms.is_some()
+            || topic.is_compacted
+            || self.events.is_trimmed(health.side, name);
+        removes_records
+            && self.events.is_replaced(health.side, name)
+            && self.has_stopped(health, CopyKind::Table, name)
+    }
+
     /// Whether a table cannot commit for a reason that the run has. It then deletes no files.
     pub(crate) fn cannot_commit(&self, health: &Health, name: &str) -> bool {
         let problems = health.problems_of(CopyKind::Table);
