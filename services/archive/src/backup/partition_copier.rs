@@ -45,6 +45,10 @@ pub(super) struct PartitionCopier<'a> {
     /// The offset below which tombstones had expired before this copier read the first records of
     /// the generation. After a link's gap, it can be higher than the end of the compacted range.
     purged_before_copy: Option<i64>,
+    /// The offset that caused the last restart. Those tombstones had expired before the new
+    /// generation began, even if the response with its first records does not say so: a tier
+    /// reports the bound that the log had when each object was uploaded.
+    purged_before_restart: Option<i64>,
 }
 
 impl<'a> PartitionCopier<'a> {
@@ -74,6 +78,7 @@ impl<'a> PartitionCopier<'a> {
             check: Check::Due,
             restarts: 0,
             purged_before_copy: None,
+            purged_before_restart: None,
         }
     }
 
@@ -88,6 +93,11 @@ impl<'a> PartitionCopier<'a> {
             self.to_compare()
                 .map_or(gap.offsets.start, |batch| batch.last_offset().0),
         )
+    }
+
+    /// Returns the offset below which tombstones had expired before the generation began.
+    fn purged_before(&self) -> Option<i64> {
+        self.purged_before_copy.max(self.purged_before_restart)
     }
 
     fn to_compare(&self) -> Option<BatchHeader> {
@@ -109,18 +119,22 @@ impl<'a> PartitionCopier<'a> {
     }
 
     pub(super) fn switch_to_leader(&mut self) {
-        self.replica = None;
+        // The leader may still have the tombstones that another replica has removed.
+        if self.replica.take().is_some() {
+            self.purged_before_restart = None;
+        }
         self.check = Check::Due;
     }
 
     /// Ends the copy at the offset that it has reached, if a later copy can continue there.
     pub(super) fn pause(&mut self) {
         let is_last = self.plan.gaps.len() == 1 && self.copied.error.is_none();
+        let purged_before = self.purged_before();
         if let Some(gap) = self.plan.gaps.front_mut()
             && is_last
             && gap.offsets.start > self.plan.tail.end
             // A later copy knows only the boundary, and would begin again.
-            && self.purged_before_copy <= gap.boundary.compacted_below
+            && purged_before <= gap.boundary.compacted_below
         {
             gap.offsets.end = gap.offsets.start;
             self.copied.is_paused = true;
@@ -181,13 +195,14 @@ impl<'a> PartitionCopier<'a> {
             if !range.is_lost && self.plan.tail.end == 0 && offsets.start <= piece.log_start {
                 self.purged_before_copy.get_or_insert(purged_below);
             }
-            let harmless_below = boundary.compacted_below.max(self.purged_before_copy);
+            let harmless_below = boundary.compacted_below.max(self.purged_before());
             // A tombstone may have been written and then removed by compaction without being
             // copied. A restore would resurrect its key, so copy the partition again.
             if !range.is_lost
                 && piece.log_start < offsets.start
                 && purged_below > offsets.start.max(harmless_below.unwrap_or(0))
             {
+                self.purged_before_restart = Some(purged_below);
                 return self.restart_in_new_generation();
             }
             if range.is_lost {
@@ -352,6 +367,43 @@ mod tests {
             }
             assert_eq!(copier.plan.tail.generation, generation);
         }
+    }
+
+    #[test]
+    fn a_bound_that_only_later_responses_report_makes_a_copy_begin_again_once() {
+        let task = Task {
+            topic: "mirror".into(),
+            topic_id: Default::default(),
+            partition: 0,
+            replica: None,
+            end: 2,
+        };
+        let plan = Plan {
+            gaps: [Gap::new(0..task.end, Boundary::default())].into(),
+            ..Plan::default()
+        };
+        let mut copier = PartitionCopier::new(&task, plan, &BufferPool::default(), usize::MAX);
+        while let Some(from) = copier.wants() {
+            let metadata = AppendTimeMetadata {
+                compaction: WindowBound {
+                    below: Offset(from * 2),
+                    cut: Offset(from * 2),
+                    time_ms: Some(1),
+                },
+                ..AppendTimeMetadata::default()
+            };
+            let batch = BatchBuilder::new().base_offset(Offset(from));
+            let range = BatchRange {
+                from,
+                end: from + 1,
+                batches: batch.last_offset_delta(0).build().unwrap().freeze(),
+                append_metadata: Some(metadata.encode()),
+                ..BatchRange::default()
+            };
+            copier.take(range).unwrap();
+        }
+        assert_eq!(copier.plan.tail.generation, 1);
+        assert_eq!(copier.plan.tail.end, 2);
     }
 
     #[test]
