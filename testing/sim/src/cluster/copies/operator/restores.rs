@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ottla_archive::catalog::Catalog;
 use ottla_archive::restore::plan::Plan;
 use ottla_archive::restore::{self, RestoreRequest};
-use ottla_archive::verify::verify;
+use ottla_archive::verify::{Report, verify};
 use ottla_client::cluster::{Cluster, name_of};
 use ottla_client::error::{Outcome, Reason};
 use ottla_client::topics;
@@ -168,7 +168,19 @@ impl Operator {
         let catalog = self.catalog(Archive::Of(side))?;
         let topics = &self.shared.scenario.topics;
         let is_wanted = |name: &str| topics.iter().any(|topic| topic.name == name);
-        let report = verify(&catalog, &is_wanted, &|_, _| {})?;
+        // One call covers one branch, so `ottla backup verify` also makes one for each. The other
+        // branches after a mishap may be those of other clusters.
+        let mut branches = Vec::new();
+        if self.shared.scenario.mishap.is_none() {
+            branches = catalog.branches_with_backups()?;
+            branches.retain(|it| it.branch() != catalog.branch());
+        }
+        branches.push(catalog.clone());
+        let mut report = Report::default();
+        for branch in &branches {
+            let found = verify(branch, &is_wanted, &|_, _| {})?;
+            report.findings.extend(found.findings);
+        }
         self.shared.count("archives verified", 1);
         let Err(error) = report.check(catalog.url()) else {
             return Ok(Claim::Sound);
