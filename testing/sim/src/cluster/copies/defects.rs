@@ -198,7 +198,8 @@ pub(super) fn apply_to_archive(
 /// Removes all that shows an empty cluster that the archive is not its own.
 pub(super) fn forget_owner(defect: Option<Defect>, objects: &mut Objects) {
     if defect == Some(Defect::OwnersAreForgotten) {
-        objects.retain(|path, _| !path.starts_with("owner/") && !path.starts_with("keeper/mark-"));
+        let prefixes = ["owner/", "keeper/mark-", "manifests/"];
+        objects.retain(|path, _| !prefixes.iter().any(|prefix| path.starts_with(prefix)));
     }
 }
 

@@ -1,8 +1,6 @@
 //! The commands that the operator runs at random during the faults.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ottla_admin::deleted_topics::undelete;
@@ -17,6 +15,7 @@ use ottla_client::health::losses;
 use ottla_client::topics;
 use ottla_link::admin;
 use ottla_platform::sleep;
+use ottla_storage::archive::RECORDS_FOLDER;
 use rand::Rng as _;
 
 use super::failover::link_name;
@@ -92,11 +91,11 @@ impl Operator {
     /// at its first request to the store, which follows the reading of the end offsets.
     pub(crate) fn back_up_slowly(&mut self, first: usize) -> Verdict {
         self.note("begins a slow backup");
-        let is_armed = Arc::new(AtomicBool::new(false));
-        let must_pause = Arc::clone(&is_armed);
+        let mut must_pause = true;
         let vault = self.shared.archive(Archive::Vault);
-        let store = vault.scripted_store("operator", move |_| {
-            if must_pause.swap(false, Ordering::Relaxed) {
+        let store = vault.scripted_store("operator", move |request| {
+            // A backup reads the end offsets before its first request for objects of records.
+            if request.path.starts_with(RECORDS_FOLDER) && std::mem::take(&mut must_pause) {
                 sleep(BACKUP_PAUSE);
             }
             None
@@ -105,7 +104,6 @@ impl Operator {
             let options = client_options(addresses(Side::East, first), SLOW_BACKUP, TIMEOUT);
             let mut cluster = Cluster::connect(options)?;
             let catalog = Catalog::open_for(store, &cluster_id(&mut cluster)?)?;
-            is_armed.store(true, Ordering::Relaxed);
             create_backup(&mut cluster, &catalog, &[unclean_topic()])
         };
         self.note_outcome("slow backups", back_up())
