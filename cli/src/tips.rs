@@ -99,6 +99,8 @@ fn rewrite(text: &str, program: &str, flags: Option<&str>) -> String {
     for command in parts {
         rewritten.push_str(&format!("`{program} "));
         if let Some(flags) = flags
+            // A command for another cluster has its own address.
+            && !command.starts_with("-b ")
             && !LOCAL.iter().any(|local| command.starts_with(local))
         {
             rewritten.push_str(&format!("{flags} "));
@@ -120,6 +122,8 @@ mod tests {
             rewrite(text, "./ottla", Some("-b localhost:9392")),
             "`./ottla -b localhost:9392 topic list` shows it; `./ottla dev` starts one"
         );
+        let other = "`ottla -b source:9092 topic list`";
+        assert_eq!(rewrite(other, "ottla", Some("-b localhost:9392")), other);
         assert_eq!(shell_word("/my files/ottla"), "'/my files/ottla'");
     }
 }

@@ -1587,14 +1587,11 @@ fn a_failback_sets_a_wider_topic_aside_whole_and_refuses_to_delete_a_tier() -> R
     }
     let back = format!("link create back --from {b} --topics s|t");
     refused(a, &back, "would move all records out of topic \"s\"")?;
-    refused(
-        a,
-        &back,
-        "in place, run `ottla topic alter s --partitions 2`",
-    )?;
+    let widen = |topic: &str| format!("ottla -b {b} topic alter {topic} --partitions 2`");
+    refused(a, &back, &widen("s"))?;
     refused(a, &back, "would refuse to delete the tier of topic \"t\"")?;
     let back = format!("{back} --set-aside");
-    refused(a, &back, "ottla topic alter t --partitions 2")?;
+    refused(a, &back, &widen("t"))?;
     ensure!(!ottla(a, "topic list")?.contains("set-aside"));
 
     ottla(b, "topic alter t --partitions 2")?;

@@ -46,6 +46,7 @@ pub fn create(
         can_truncate: super::truncate::is_supported(here)?,
         here,
         source,
+        from: link.from.clone(),
         ours,
         theirs,
     };

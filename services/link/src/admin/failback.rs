@@ -28,6 +28,8 @@ use crate::layout::{Layout, Topic};
 pub(super) struct ClusterPair<'a> {
     pub(super) here: &'a mut Cluster,
     pub(super) source: &'a mut Cluster,
+    /// The source's bootstrap addresses.
+    pub(super) from: String,
     pub(super) ours: Layout,
     pub(super) theirs: Layout,
     /// Whether this cluster's feature level allows truncations and lists of own keys.
@@ -287,7 +289,8 @@ impl ClusterPair<'_> {
             let step = "run `ottla cluster upgrade --finalize` first".to_owned();
             Some(("a truncation needs feature level 2", Some(step)))
         } else if count > self.theirs.topics[name].partitions.len() {
-            let step = format!("run `ottla topic alter {name} --partitions {count}` at the source");
+            let from = &self.from;
+            let step = format!("run `ottla -b {from} topic alter {name} --partitions {count}`");
             Some(("it has more partitions than the source's topic", Some(step)))
         } else if name == SCHEMAS_TOPIC {
             Some(("the registry never reads offsets again", None))
