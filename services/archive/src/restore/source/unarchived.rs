@@ -36,6 +36,8 @@ pub(in crate::restore) struct Tiers {
     /// The names of all excluded topics, also of those without a tier.
     excluded: Vec<String>,
     settings_ms: i64,
+    /// Replaces `settings_ms` for the topics that only a later backup names.
+    later_settings_ms: BTreeMap<TopicId, i64>,
     /// The time of the newest backup, if there is one.
     newest_ms: Option<i64>,
 }
@@ -70,7 +72,21 @@ impl Tiers {
                 topics.insert(*id, (name, None));
             }
         }
-        for (name, settings) in whole.settings.tiers {
+        let mut named = Vec::from_iter(whole.settings.tiers);
+        let mut later_settings_ms = BTreeMap::new();
+        if request.time_ms.is_some() {
+            // Only later backups name a topic that was created or attached just before that time.
+            let later = last_whole(catalog, &newest, None)?;
+            let known = BTreeSet::from_iter(named.iter().map(|it| TopicId(it.1.id)));
+            for (name, settings) in later.settings.tiers {
+                let id = TopicId(settings.id);
+                if !known.contains(&id) && !backed_up.contains(&id) {
+                    later_settings_ms.insert(id, later.time_ms);
+                    named.push((name, settings));
+                }
+            }
+        }
+        for (name, settings) in named {
             let id = TopicId(settings.id);
             let is_stored =
                 topics.contains_key(&id) || partition_count(catalog, RECORDS_FOLDER, id)? > 0;
@@ -93,6 +109,7 @@ impl Tiers {
             backed_up,
             excluded: whole.settings.excluded,
             settings_ms: whole.time_ms,
+            later_settings_ms,
             newest_ms,
         };
         Ok((tiers, newest))
@@ -208,7 +225,7 @@ impl Tiers {
             id,
             name,
             settings,
-            settings_ms: self.settings_ms,
+            settings_ms: *self.later_settings_ms.get(&id).unwrap_or(&self.settings_ms),
             logs,
             flaws,
             ..SourceTopic::default()
