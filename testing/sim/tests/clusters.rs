@@ -370,8 +370,8 @@ fn a_log_start_that_moves_back_finds_the_epochs_of_its_records() {
 fn tiered_topics_keep_every_record_and_leak_no_object_under_faults() {
     let (met, seeds) = (Mutex::new(Counts::new()), quick_or_long(8, 100));
     in_parallel(seeds, |number| {
-        // The first eight seeds lose no tail.
-        let seed = number + 16;
+        // The eight seeds from 24 on meet every case below.
+        let seed = number + 24;
         let ran = tier::run(seed, None).unwrap_or_else(|failure| panic!("seed {seed}: {failure}"));
         for (what, count) in ran {
             *met.lock().unwrap().entry(what).or_default() += count;
