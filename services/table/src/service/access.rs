@@ -8,6 +8,7 @@ use std::time::Duration;
 use ottla_client::error::Outcome;
 use ottla_platform::now;
 use ottla_service::{Context, Failure, Job, Next};
+use ottla_store::owner::Standing;
 
 use super::Shared;
 
@@ -28,6 +29,10 @@ impl Access {
             let began = now();
             tables.check_marker(marker)?;
             *shared.marker_found_at.lock() = Some(began);
+        } else if shared.host.standing() == Standing::Unknown {
+            // No commit runs yet, so only this request shows `Waits` that the store hangs. The
+            // owner's job reports errors.
+            drop(tables.store.get(TEST_FILE, 1));
         }
         if shared.doubts_writes.load(Ordering::Relaxed) {
             if marker.is_none() {
