@@ -24,6 +24,7 @@ use bytes::BytesMut;
 use ottla_config::ListenerName;
 use ottla_protocol::frame::{FRAME_LEN_BYTES, Piece};
 use ottla_protocol::messages::ApiKey;
+use ottla_replica::flusher::Submission;
 use ottla_replica::purgatory::ConnectionSignal;
 use ottla_security::{Identity, Principal};
 use ottla_storage::disk::RecordData;
@@ -222,12 +223,14 @@ impl Connection {
             return false;
         }
         self.throttle.unmute_if_due(now);
+        let submission = Submission::begin();
         self.resume(now);
         // Collecting completed responses frees in-flight capacity for requests that are already
         // buffered.
         self.collect(now);
         let more = self.begin_requests(now);
         self.append_coalesced();
+        drop(submission);
         self.collect(now);
         if !self.is_unfinished() {
             self.input.release_last_frame();

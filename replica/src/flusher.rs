@@ -19,6 +19,7 @@
 
 mod journal;
 mod queue;
+mod submission;
 mod task;
 
 use std::collections::VecDeque;
@@ -38,6 +39,7 @@ use crate::sync::Mutex;
 use crate::task::Notifier;
 use journal::Due;
 use queue::Queue;
+pub use submission::Submission;
 pub use task::{FlushTask, WriteBackTask};
 
 /// The minimum interval between warnings about a lack of file descriptors or disk space.
@@ -85,7 +87,7 @@ struct DirQueue {
 pub struct FlushQueue {
     /// One queue per directory, in order. With several directories, an extra last queue belongs to
     /// none.
-    lines: Vec<DirQueue>,
+    lines: Vec<Arc<DirQueue>>,
     dirs: LogDirs,
     /// The number of threads that serve each log directory's queue.
     pub threads: usize,
@@ -109,7 +111,7 @@ impl FlushQueue {
             1
         };
         FlushQueue {
-            lines: (0..lines).map(|_| DirQueue::default()).collect(),
+            lines: (0..lines).map(|_| Arc::default()).collect(),
             dirs: dirs.clone(),
             threads,
             last_warning: Mutex::new(None),
@@ -318,12 +320,12 @@ impl FlushQueue {
 
     /// Removes one job from the queues, for a scheduler that executes it itself.
     pub fn take(&self) -> Option<Job> {
-        let pop = |line: &DirQueue| line.queue.lock().pop();
+        let pop = |line: &Arc<DirQueue>| line.queue.lock().pop();
         self.lines.iter().find_map(pop)
     }
 
     pub fn is_empty(&self) -> bool {
-        let is_empty = |line: &DirQueue| line.queue.lock().is_empty();
+        let is_empty = |line: &Arc<DirQueue>| line.queue.lock().is_empty();
         self.lines.iter().all(is_empty)
     }
 

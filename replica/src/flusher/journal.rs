@@ -39,6 +39,17 @@ pub(super) struct Due {
 }
 
 impl DirQueue {
+    /// Adds partitions to the directory's next commit.
+    pub(super) fn submit(&self, dir: Arc<LogDir>, new: impl IntoIterator<Item = Arc<Partition>>) {
+        let mut due = self.due.lock();
+        due.partitions.extend(new);
+        if !std::mem::replace(&mut due.has_job, true) {
+            drop(due);
+            self.queue.lock().push(Job::Commit(dir));
+            self.notifier.notify();
+        }
+    }
+
     /// Wakes another thread if a commit is postponed. A thread calls this before it starts a job,
     /// because it may be the only one that knows the commit's timer.
     pub(super) fn pass_on_timer(&self) {
@@ -86,9 +97,11 @@ impl FlushQueue {
 
     /// Queues a flush for a partition whose state requires one.
     pub(super) fn push_due(&self, partition: Arc<Partition>) {
-        if let Some(job) = self.make_due(partition) {
-            self.push(job);
+        let dir = partition.log_dir();
+        if !dir.uses_journal() {
+            return self.push(Job::Flush(partition));
         }
+        super::submission::submit(&self.lines[self.line_of(&dir)], dir, partition);
     }
 
     /// Marks the partition's flush as due. Returns the job that the caller must queue, unless one
