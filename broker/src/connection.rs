@@ -12,10 +12,10 @@
 //! driver sends the output already taken and then closes the connection.
 
 mod authenticator;
+mod in_flight;
 mod input;
 mod timeouts;
 
-use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -35,10 +35,10 @@ use crate::handlers::records::produce::coalescer::ProduceCoalescer;
 use crate::observe::clients::Client;
 use crate::request::memory_budget::UNCOUNTED_RESPONSE_BYTES;
 use crate::request::protocol_mismatch::ProtocolMismatch;
-use crate::request::reply::{Answer, CloseReason, Parked, Reply};
-use crate::request::request_id::RequestId;
-use crate::security::quotas::{Meter, Throttle};
+use crate::request::reply::{Answer, CloseReason};
+use crate::security::quotas::Throttle;
 use authenticator::SaslAuthenticator;
+use in_flight::{InFlight, InFlightQueue, Pending};
 use input::Input;
 use timeouts::{Activity, Timeouts};
 
@@ -58,40 +58,6 @@ const STARVED_RETRY: Duration = Duration::from_millis(20);
 /// requests.
 pub const OUTPUT_BYTES_MAX: usize = 1024 * 1024;
 
-/// An in-flight request. Its position in the queue determines the order of responses.
-struct InFlight {
-    id: RequestId,
-    api: Option<&'static Api>,
-    started: Instant,
-    weight: usize,
-    meter: Option<Box<Meter>>,
-    answer: Pending,
-}
-
-enum Pending {
-    Ready(Answer),
-    Parked(Box<dyn Parked<Answer>>),
-    /// A Produce request that will be appended together with the requests that follow it.
-    Coalesced,
-    /// A Produce request with acks=0, which gets no response.
-    Silent,
-}
-
-impl Pending {
-    fn of(reply: Reply<Answer>) -> Result<Pending, CloseReason> {
-        match reply {
-            Reply::Now(Answer::Close(reason)) | Reply::Close(reason) => Err(reason),
-            Reply::Now(answer) => Ok(Pending::Ready(answer)),
-            Reply::Parked(parked) => Ok(Pending::Parked(parked)),
-            Reply::NoReply => Ok(Pending::Silent),
-        }
-    }
-
-    fn is_settled(&self) -> bool {
-        matches!(self, Pending::Ready(_) | Pending::Silent)
-    }
-}
-
 pub struct Connection {
     broker: Arc<Broker>,
     client: Arc<Client>,
@@ -99,8 +65,7 @@ pub struct Connection {
     input: Input,
     /// The SASL authenticator. Present only on a SASL listener.
     authenticator: Option<Box<SaslAuthenticator>>,
-    in_flight: VecDeque<InFlight>,
-    in_flight_weight: usize,
+    in_flight: InFlightQueue,
     coalescer: ProduceCoalescer,
     throttle: Throttle,
     /// The time at which a parked request must be checked or a memory allocation retried.
@@ -136,8 +101,7 @@ impl Connection {
             signal,
             input,
             authenticator,
-            in_flight: VecDeque::new(),
-            in_flight_weight: 0,
+            in_flight: InFlightQueue::default(),
             coalescer: ProduceCoalescer::default(),
             throttle: Throttle::default(),
             work_deadline: None,
@@ -192,8 +156,7 @@ impl Connection {
 
     /// Whether the last request has not finished with its partitions, and may still hold its frame.
     fn is_unfinished(&self) -> bool {
-        let last = self.in_flight.back().map(|request| &request.answer);
-        matches!(last, Some(Pending::Parked(parked)) if parked.holds_back())
+        self.in_flight.holds_back()
     }
 
     fn auth_close_reason(&self) -> Option<CloseReason> {
@@ -207,7 +170,7 @@ impl Connection {
     /// Whether the in-flight limit is reached. Nothing is read until an in-flight request
     /// completes.
     pub fn is_full(&self) -> bool {
-        self.in_flight_weight >= IN_FLIGHT_MAX * REQUEST_WEIGHT
+        self.in_flight.weight() >= IN_FLIGHT_MAX * REQUEST_WEIGHT
     }
 
     fn has_capacity(&self) -> bool {
@@ -224,7 +187,7 @@ impl Connection {
         }
         self.throttle.unmute_if_due(now);
         let submission = Submission::begin();
-        self.resume(now);
+        self.in_flight.resume(&self.signal, now);
         // Collecting completed responses frees in-flight capacity for requests that are already
         // buffered.
         self.collect(now);
@@ -337,13 +300,11 @@ impl Connection {
                 return;
             }
         };
-        let weight = weight(api, frame_bytes);
-        self.in_flight_weight += weight;
-        self.in_flight.push_back(InFlight {
+        self.in_flight.push(InFlight {
             id,
             api,
             started: now,
-            weight,
+            weight: weight(api, frame_bytes),
             meter,
             answer,
         });
@@ -360,46 +321,14 @@ impl Connection {
 
     /// Assigns the replies of coalesced Produce requests to their entries in the in-flight queue.
     fn settle_coalesced(&mut self) {
-        let gathered = self
-            .in_flight
-            .iter_mut()
-            .filter(|request| matches!(request.answer, Pending::Coalesced));
-        for (request, reply) in gathered.zip(self.coalescer.take_done()) {
-            match Pending::of(reply) {
-                Ok(answer) => request.answer = answer,
-                Err(reason) => request.answer = Pending::Ready(Answer::Close(reason)),
-            }
-        }
-    }
-
-    /// Resumes the parked requests whose waiter has fired or whose deadline has passed.
-    fn resume(&mut self, now: Instant) {
-        let due = self.work_deadline.is_some_and(|at| at <= now);
-        if !self.signal.take() && !due {
-            return;
-        }
-        for request in &mut self.in_flight {
-            let Pending::Parked(parked) = &mut request.answer else {
-                continue;
-            };
-            let over = parked.deadline().is_some_and(|at| at <= now);
-            if !over && !parked.waiter().fired() {
-                continue;
-            }
-            let _entered = request.id.enter();
-            if let Some(answer) = parked.resume(now) {
-                request.answer = Pending::Ready(answer);
-            }
+        for reply in self.coalescer.take_done() {
+            self.in_flight.settle_coalesced(reply);
         }
     }
 
     /// Moves completed responses from the front of the in-flight queue to the output.
     fn collect(&mut self, now: Instant) {
-        while let Some(mut request) = self
-            .in_flight
-            .pop_front_if(|request| request.answer.is_settled())
-        {
-            self.in_flight_weight -= request.weight;
+        while let Some(mut request) = self.in_flight.pop_settled() {
             if let Some(api) = request.api {
                 self.broker
                     .metrics
@@ -419,7 +348,7 @@ impl Connection {
                     self.close = Some(reason);
                     return;
                 }
-                Pending::Silent | Pending::Parked(_) | Pending::Coalesced => {}
+                Pending::Silent | Pending::Parked { .. } | Pending::Coalesced => {}
             }
         }
     }
@@ -447,15 +376,8 @@ impl Connection {
     }
 
     fn earliest_work(&self, now: Instant) -> Option<Instant> {
-        let parked = self
-            .in_flight
-            .iter()
-            .filter_map(|request| match &request.answer {
-                Pending::Parked(parked) => parked.deadline(),
-                _ => None,
-            });
         let retry = self.input.is_starved().then(|| now + STARVED_RETRY);
-        parked.chain(retry).min()
+        self.in_flight.deadline().into_iter().chain(retry).min()
     }
 
     /// Returns the latest time at which `process` must be called.
@@ -516,7 +438,7 @@ fn weight(api: Option<&Api>, frame_bytes: usize) -> usize {
 impl Drop for Connection {
     fn drop(&mut self) {
         // Waiting fetches end first, so that they are not woken for the released records.
-        self.in_flight.clear();
+        self.in_flight = InFlightQueue::default();
         let sessions = &self.broker.shares.sessions;
         sessions.disconnected(self.client.connection, self.broker.clock.now());
         self.broker.clients.leave(&self.client);

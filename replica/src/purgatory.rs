@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::sync::{AtomicBool, AtomicI64, AtomicUsize};
+use crate::sync::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize};
 
 /// The polling interval for a woken request that must keep waiting. If a partition's lock was
 /// unavailable because of a stalled disk, the request is not registered there and would never be
@@ -26,6 +26,8 @@ pub const LOOK_AGAIN: Duration = Duration::from_millis(500);
 /// again.
 pub struct ConnectionSignal {
     raised: AtomicBool,
+    /// The numbers of the requests whose waiters have fired; see [`Waiter::bind`].
+    fired: parking_lot::Mutex<Vec<u64>>,
     wake: Box<dyn Fn() + Send + Sync>,
 }
 
@@ -35,6 +37,7 @@ impl ConnectionSignal {
     pub fn new(wake: impl Fn() + Send + Sync + 'static) -> Arc<ConnectionSignal> {
         Arc::new(ConnectionSignal {
             raised: AtomicBool::new(false),
+            fired: parking_lot::Mutex::default(),
             wake: Box::new(wake),
         })
     }
@@ -50,6 +53,12 @@ impl ConnectionSignal {
     pub fn take(&self) -> bool {
         self.raised.swap(false, Ordering::AcqRel)
     }
+
+    /// Moves the numbers of the requests whose waiters have fired to `into`. Call it after
+    /// [`ConnectionSignal::take`].
+    pub fn take_fired(&self, into: &mut Vec<u64>) {
+        into.append(&mut self.fired.lock());
+    }
 }
 
 impl std::fmt::Debug for ConnectionSignal {
@@ -60,10 +69,14 @@ impl std::fmt::Debug for ConnectionSignal {
     }
 }
 
+/// The request number of a waiter that no connection has bound.
+const UNBOUND: u64 = u64::MAX;
+
 /// The notifier of one parked request.
 #[derive(Debug)]
 pub struct Waiter {
     fired: AtomicBool,
+    request: AtomicU64,
     signal: Arc<ConnectionSignal>,
 }
 
@@ -71,15 +84,27 @@ impl Waiter {
     pub fn new(signal: &Arc<ConnectionSignal>) -> Arc<Waiter> {
         Arc::new(Waiter {
             fired: AtomicBool::new(false),
+            request: AtomicU64::new(UNBOUND),
             signal: Arc::clone(signal),
         })
     }
 
     /// Marks the request for a re-check and signals its connection. Callable from any thread.
     pub fn fire(&self) {
-        if !self.fired.swap(true, Ordering::AcqRel) {
+        if !self.fired.swap(true, Ordering::SeqCst) {
+            let request = self.request.load(Ordering::SeqCst);
+            if request != UNBOUND {
+                self.signal.fired.lock().push(request);
+            }
             self.signal.raise();
         }
+    }
+
+    /// Sets the number that [`ConnectionSignal::take_fired`] reports for this waiter. Returns true
+    /// if the waiter has already fired, in which case the number may not be reported.
+    pub fn bind(&self, request: u64) -> bool {
+        self.request.store(request, Ordering::SeqCst);
+        self.fired.load(Ordering::SeqCst)
     }
 
     pub fn fired(&self) -> bool {

@@ -24,6 +24,7 @@ mod clients;
 mod coalescer;
 mod cold;
 mod dirty;
+mod in_flight;
 mod opening;
 mod schedules;
 mod schemas;

@@ -99,8 +99,9 @@ impl ProduceCoalescer {
 
     /// Appends the queued requests.
     pub fn append(&mut self, signal: &Arc<ConnectionSignal>) {
-        let run = std::mem::take(&mut self.run);
-        let Some(first) = run.first() else { return };
+        let Some(first) = self.run.first() else {
+            return;
+        };
         let partition = Arc::clone(&first.partition);
         let times = Times {
             now: first.now,
@@ -108,20 +109,34 @@ impl ProduceCoalescer {
         };
         let wait =
             |one: &Single| LazyWait::new(signal).for_leader_only(one.produce.acks != ALL_IN_SYNC);
-        let mut waits: Vec<_> = run.iter().map(wait).collect();
-        let (requests, batches): (Vec<_>, Vec<_>) = run.into_iter().map(Single::split).unzip();
-        let appended = partition.append_run(batches, times, &mut waits);
-        for ((request, appended), mut wait) in requests.into_iter().zip(appended).zip(waits) {
+        let mut finish = |request: (Produce, i32, i32), appended, mut wait: LazyWait<'_>| {
             let (mut produce, index, timeout_ms) = request;
             let outcome = produce.appended(&partition, index, appended, &mut wait);
             produce.partitions.push(outcome);
             self.done.push(reply(produce, wait, times.now, timeout_ms));
+        };
+        // Most runs have one request, which needs none of the lists below.
+        if self.run.len() == 1
+            && let Some(only) = self.run.pop()
+        {
+            let mut wait = wait(&only);
+            let (request, batch) = only.split();
+            let appended = partition.append(batch, times, Some(&mut wait));
+            finish(request, appended, wait);
+            return;
+        }
+        let run = std::mem::take(&mut self.run);
+        let mut waits: Vec<_> = run.iter().map(wait).collect();
+        let (requests, batches): (Vec<_>, Vec<_>) = run.into_iter().map(Single::split).unzip();
+        let appended = partition.append_run(batches, times, &mut waits);
+        for ((request, appended), wait) in requests.into_iter().zip(appended).zip(waits) {
+            finish(request, appended, wait);
         }
     }
 
     /// Returns the replies of the requests appended since the last call, in request order.
-    pub fn take_done(&mut self) -> Vec<Reply<Answer>> {
-        std::mem::take(&mut self.done)
+    pub fn take_done(&mut self) -> impl Iterator<Item = Reply<Answer>> {
+        self.done.drain(..)
     }
 
     pub fn is_empty(&self) -> bool {
