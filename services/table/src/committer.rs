@@ -237,6 +237,7 @@ impl Committer {
                 table.add_snapshot(&mut draft, metadata, cut)?;
                 self.check_marker()?;
                 draft.check()?;
+                self.check_is_in_place()?;
             }
             Ok(metadata)
         });
@@ -259,6 +260,7 @@ impl Committer {
         if !self.head.as_ref().is_some_and(has_expired) {
             return Ok(());
         }
+        self.check_is_in_place()?;
         let table = self.table.take();
         self.commit_metadata(self.next_metadata(Parent::Head), table, retention)
     }
@@ -269,6 +271,13 @@ impl Committer {
     fn check_marker(&self) -> Outcome {
         match &self.marker {
             Some(id) => self.store.check_marker(id),
+            None => Ok(()),
+        }
+    }
+
+    fn check_is_in_place(&self) -> Outcome {
+        match &self.head {
+            Some(head) => self.store.check_is_in_place(head),
             None => Ok(()),
         }
     }

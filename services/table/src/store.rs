@@ -213,6 +213,13 @@ impl TableStore {
         Ok(())
     }
 
+    /// Fails if the table's folder has been moved away since `head` was read. A write would create
+    /// the folder again, and its file would keep a new table from starting there.
+    pub(crate) fn check_is_in_place(&self, head: &Head) -> Outcome {
+        self.read_range(Part::Rows, &metadata_path(head.version), 0..1)
+            .map(drop)
+    }
+
     /// Fails if the table's files name another location, where engines would look for new files.
     pub(crate) fn check_location(&self, head: &Head) -> Outcome {
         let named = &head.metadata.location;
@@ -252,8 +259,10 @@ impl TableStore {
     pub(crate) fn publish(&self, head: &Head) -> Outcome {
         let hint = Bytes::from(head.version.to_string());
         for part in [Part::Errors, Part::Rows] {
-            if self.objects().get(&self.path(part, HINT), 32)? == Some(hint.clone()) {
-                continue;
+            match self.objects().get(&self.path(part, HINT), 32)? {
+                Some(stored) if stored == hint => continue,
+                Some(_) => {}
+                None => self.check_is_in_place(head)?,
             }
             if part == Part::Errors {
                 let json = head.metadata.of_errors().to_json();

@@ -94,6 +94,22 @@ impl World {
         self.committer(|| None)
     }
 
+    /// The table's folder is moved away once the committer has sent as many more requests as the
+    /// returned counter says. A negative counter never moves it.
+    fn committer_with_move(&self) -> Result<(Committer, Arc<Mutex<i32>>)> {
+        let countdown = Arc::new(Mutex::new(-1));
+        let (requests_left, store) = (Arc::clone(&countdown), self.store.clone());
+        let committer = self.committer(move || {
+            let mut left = requests_left.lock();
+            if *left == 0 {
+                store.lock().objects.clear();
+            }
+            *left -= 1;
+            None
+        })?;
+        Ok((committer, countdown))
+    }
+
     fn commit(&self, committer: &mut Committer, retention: Duration) -> Outcome {
         self.commit_without_sweep(committer, retention)?;
         committer.sweep(retention, None)
@@ -289,6 +305,49 @@ fn a_committer_notices_that_another_table_has_the_version_that_it_knows() -> Res
     world.change()?;
     world.commit(&mut committer, FOREVER)?;
     world.check()
+}
+
+#[test]
+fn a_folder_that_is_moved_away_at_any_step_of_a_refused_commit_gives_a_new_table() -> Result<()> {
+    let (log, _broker, _folder) = World::start("log")?;
+    log.change()?;
+    log.commit(&mut log.healthy()?, FOREVER)?;
+    let old = log.store.lock().objects.clone();
+    let state = World {
+        kind: "state",
+        ..log
+    };
+    for step in 0.. {
+        state.store.lock().objects.clone_from(&old);
+        let (mut committer, countdown) = state.committer_with_move()?;
+        *countdown.lock() = step;
+        let outcome = state.commit(&mut committer, FOREVER);
+        if *countdown.lock() >= 0 {
+            ensure!(outcome.is_err() && step >= 4, "{step}");
+            break;
+        }
+        state.commit(&mut committer, FOREVER)?;
+        state.check()?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_folder_that_is_moved_away_while_a_commit_is_prepared_gives_a_new_table() -> Result<()> {
+    let (world, _broker, _folder) = World::start("log")?;
+    let (mut committer, countdown) = world.committer_with_move()?;
+    world.change()?;
+    world.commit(&mut committer, FOREVER)?;
+    // Four requests find the head, and at least four more write the new files.
+    for step in 0..8 {
+        world.change()?;
+        *countdown.lock() = step;
+        let _may_fail = world.commit(&mut committer, FOREVER);
+        ensure!(*countdown.lock() < 0);
+        world.commit(&mut committer, FOREVER)?;
+        world.check()?;
+    }
+    Ok(())
 }
 
 #[test]
