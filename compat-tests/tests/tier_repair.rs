@@ -245,6 +245,10 @@ fn the_brokers_emptied_archive_is_filled_from_a_second_one() -> Result<()> {
     source.ends(3, "backup repair")?;
     source.ends(3, &format!("{repair} {}", other.path().display()))?;
     ensure!(archive.read_dir()?.count() == 0 && other.path().read_dir()?.count() == 0);
+    // A leader that enters a new branch just as the archive is emptied leaves such a note.
+    let notes = archive.join("forks/00000000-0000-0000-0000-000000000001/0");
+    std::fs::create_dir_all(&notes)?;
+    std::fs::write(notes.join("1-200"), "\n")?;
     source.ends(0, &repair)?;
     ensure!(committed(&source.broker, "t")? == Vec::from_iter(0..200));
     Ok(())

@@ -44,7 +44,7 @@ fn after_a_failover_the_old_source_follows_and_sets_aside_what_only_it_has() -> 
     ottla(b, "produce whole c; produce torn c d e")?;
     assert_eq!(json(b, "link promote out")?, lacking);
     refused(b, "link resume out", "is promoted")?;
-    let _old = Broker::start(settings)?;
+    let old = Broker::start(settings)?;
     register(a, "stranded")?;
     register(b, "newer")?;
     let back = format!("link create back --from {b} --topics whole|torn|_schemas");
@@ -64,6 +64,7 @@ fn after_a_failover_the_old_source_follows_and_sets_aside_what_only_it_has() -> 
     assert_eq!(values(a, "set-aside-1.torn")?, "only here");
     assert_eq!(client::watermarks(a, "set-aside-1._schemas", 0)?.0, 0);
     assert!(!ottla(a, "topic list")?.contains(".whole"));
+    assert!(!old.settings().log_text().contains("names are taken"));
     ottla(a, "link promote back; produce whole d")?;
     ottla(
         b,

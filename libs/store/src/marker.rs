@@ -75,8 +75,9 @@ impl Marker {
                     "{path} is missing: {CAUSES} ottla.archive.url was changed"
                 )),
                 hint: Some(
-                    "make the archive available again; only if it is lost for good, run `ottla \
-                     cluster config --reset ottla.archive.id`"
+                    "make the archive available again; if files were lost, run `ottla backup \
+                     repair`; only if the whole archive is lost for good, run `ottla cluster \
+                     config --reset ottla.archive.id`, which gives up its backups"
                         .to_owned(),
                 ),
             },

@@ -119,6 +119,8 @@ fn a_marker_is_found_only_where_it_was_created() {
             let error = marker.check(store).unwrap_err();
             assert_eq!(error.kind, StoreErrorKind::MarkerMissing(kind));
             assert!(error.to_string().contains(path), "{error}");
+            let names_repair = error.hint.is_some_and(|it| it.contains("backup repair"));
+            assert_eq!(names_repair, kind == MarkerKind::Archive);
             marker.create(store).unwrap();
             assert_eq!(store.get(path, 9).unwrap().unwrap(), "7");
             assert_eq!(block_on(marker.start_check(store), None), Some(Ok(())));

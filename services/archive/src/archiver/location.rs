@@ -15,7 +15,8 @@ use crate::format::SIZE_BYTES_MAX;
 
 const BACKUP_MARKER: &str = "keeper/bulletin.json";
 /// The folders in which brokers write.
-pub(crate) const FOLDERS: [&str; 5] = [
+pub(crate) const FOLDERS: [&str; 6] = [
+    "forks",
     "keeper",
     "manifests",
     OWNER_FOLDER,
@@ -189,8 +190,8 @@ fn open_or_create(store: &Store, view: &View) -> Outcome<Catalog> {
 }
 
 /// Accepts empty folders, the backup marker, owner records, and objects of this cluster's
-/// partitions, around which the copier fills the gaps. A manifest, an index or a mark file may be
-/// part of a damaged archive.
+/// partitions, around which the copier fills the gaps. A manifest, an index, a note of a fork or a
+/// mark file may be part of a damaged archive.
 fn are_leftovers(store: &Store, view: &View, paths: &[String]) -> Outcome<bool> {
     for path in paths {
         if path == BACKUP_MARKER
@@ -271,11 +272,12 @@ mod tests {
             (own.as_str(), true),
             ("photo.jpg", false),
             ("keeper/mark-1", false),
+            ("forks/id/0/1-200", false),
             ("manifests/2026-12-18/1.json", false),
             ("topics/other/0/object", false),
         ] {
             let directory = tempfile::tempdir().unwrap();
-            for empty in ["keeper", "manifests/2026-12-18", "tier/id/0"] {
+            for empty in ["forks/id/0", "keeper", "manifests/2026-12-18", "tier/id/0"] {
                 std::fs::create_dir_all(directory.path().join(empty)).unwrap();
             }
             let store = Store::open(directory.path().to_str().unwrap(), &[]).unwrap();

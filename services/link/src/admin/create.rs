@@ -254,6 +254,7 @@ fn begin(
             deleted.push(topic.name.clone());
         }
     }
+    // From this second round on, the link reports a name that is still taken.
     fresh_round(clusters.here, &link.name)?;
     Ok(deleted)
 }

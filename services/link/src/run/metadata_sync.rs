@@ -8,7 +8,7 @@ mod groups;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ottla_client::cluster::offsets::{EARLIEST, Leaders};
 use ottla_client::cluster::{Cluster, accepted};
@@ -39,6 +39,10 @@ const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// A round sends several requests for each of the source's groups.
 const ROUND_TIME_MAX: Duration = Duration::from_secs(600);
+/// `link create` asks for this round once it has handed the existing topics to the link.
+const ROUND_AFTER_FAILBACK: i64 = 2;
+/// How long names may be taken before that round. The command may have been interrupted.
+const FAILBACK_GRACE: Duration = Duration::from_secs(60);
 
 struct MetadataSync<'a> {
     run: &'a Run,
@@ -60,6 +64,8 @@ struct SyncJob {
     put: CommittedByLink,
     /// As long as the last round took, so that thousands of groups are not queried continuously.
     pause: Duration,
+    /// When a round first found a taken name.
+    taken_since: Option<Instant>,
 }
 
 pub(super) fn start(run: &Arc<Run>) -> JobHandle {
@@ -69,6 +75,7 @@ pub(super) fn start(run: &Arc<Run>) -> JobHandle {
         here: None,
         put: CommittedByLink::new(),
         pause: PAUSE_MIN,
+        taken_since: None,
     };
     let reporter = run.reporter("copying topics, settings and groups", &run.name);
     super::start_alone("link-metadata", reporter, job)
@@ -98,9 +105,14 @@ impl Job for SyncJob {
             round.last_error = outcome.as_ref().err().map(|it| it.cause.clone());
             report(&run, round, notes);
             // A taken name is no failure of the round, because it must not prevent a promotion.
-            match &outcome?[..] {
-                [] => Ok(self.pause),
-                taken => Err(names_taken(taken)),
+            let taken = outcome?;
+            if taken.is_empty() {
+                return Ok(self.pause);
+            }
+            let since = *self.taken_since.get_or_insert_with(now);
+            match awaits_failback(link.round, elapsed(since)) {
+                true => Ok(self.pause),
+                false => Err(names_taken(&taken)),
             }
         })
     }
@@ -149,8 +161,12 @@ impl SyncJob {
     }
 }
 
-/// The failure is transient, because a failback takes over such topics after it has created the
-/// link.
+/// Whether the command that has created the link may still hand it the topics with taken names.
+fn awaits_failback(round: i64, taken_for: Duration) -> bool {
+    round < ROUND_AFTER_FAILBACK && taken_for < FAILBACK_GRACE
+}
+
+/// The failure is transient, because a long failback may still take over such topics.
 fn names_taken(names: &[String]) -> Failure {
     let names = names.join(", ");
     Failure {
@@ -372,5 +388,17 @@ impl MetadataSync<'_> {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_taken_name_is_a_failure_once_the_failback_has_ended_or_is_late() {
+        assert!(awaits_failback(0, Duration::ZERO) && awaits_failback(1, PAUSE_MAX));
+        assert!(!awaits_failback(2, Duration::ZERO));
+        assert!(!awaits_failback(1, FAILBACK_GRACE));
     }
 }
