@@ -342,8 +342,13 @@ fn a_failback_compares_the_records_above_the_high_watermark_too() -> Result<()> 
     refused(a, &back, "t-0: offsets 0 to 0 are only here")
 }
 
-#[test]
-fn a_failback_does_not_resume_a_topic_that_has_grown_since_its_comparison() -> Result<()> {
+/// Fails back the topic `s`, whose old source has the values `own`, and runs `change` there after
+/// the comparison. `check` gets the old source's address and the command's notices.
+fn fail_back_during(
+    own: &[&str],
+    change: &str,
+    check: impl FnOnce(&str, &str) -> Result<()>,
+) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let mut old = Cluster::start(folder.path(), 3)?;
     let new = Broker::start_ours(quick)?;
@@ -352,6 +357,9 @@ fn a_failback_does_not_resume_a_topic_that_has_grown_since_its_comparison() -> R
     ottla(a, "topic create s t -p 1")?;
     old.wait_until_whole("s")?;
     old.wait_until_whole("t")?;
+    for value in own {
+        ottla(a, &format!("produce s {value}"))?;
+    }
     // An uncommitted record makes the command wait at its second topic.
     ottla(a, "topic config t --set min.insync.replicas=3")?;
     let follower = old.places("t")?[0].leader % 3 + 1;
@@ -368,13 +376,31 @@ fn a_failback_does_not_resume_a_topic_that_has_grown_since_its_comparison() -> R
     let stderr = child.stderr.take().context("no standard error")?;
     let mut lines = BufReader::new(stderr).lines().map_while(Result::ok);
     let is_waiting = lines.any(|line| line.contains("comparing topic \"t\""));
-    let grown = ottla(a, "produce s late").and_then(|_| old.begin(follower));
+    let changed = ottla(a, change).and_then(|_| old.begin(follower));
     let said = Vec::from_iter(lines).join("\n");
     let status = child.wait()?;
-    grown?;
+    changed?;
     ensure!(is_waiting && status.success(), "{said}");
-    soon_says(a, "consume set-aside-1.s -e", "late")?;
+    check(a, &said)?;
     soon_says(a, "consume s -e", "newer")
+}
+
+#[test]
+fn a_failback_does_not_resume_a_topic_that_has_grown_since_its_comparison() -> Result<()> {
+    fail_back_during(&[], "produce s late", |a, said| {
+        ensure!(!said.contains("are not set aside"), "{said}");
+        soon_says(a, "consume set-aside-1.s -e", "late")
+    })
+}
+
+#[test]
+fn a_failback_names_the_diverging_records_that_were_removed_since_its_comparison() -> Result<()> {
+    let trim = "topic trim s --before 1 --yes";
+    fail_back_during(&["removed", "late"], trim, |a, said| {
+        let notice = "s-0: offsets 0 to 0 are not set aside";
+        ensure!(said.contains(notice), "{said}");
+        soon_says(a, "consume set-aside-1.s -e", "late")
+    })
 }
 
 #[test]

@@ -662,7 +662,8 @@ fn end_of(here: &mut Cluster, at: &At) -> Outcome<i64> {
     })
 }
 
-/// Copies the records from `from` on into an empty partition, preserving their offsets.
+/// Copies the records from `from` on into an empty partition, preserving their offsets. Names the
+/// offsets that the topic has removed since its comparison, because its retention goes on.
 fn copy(here: &mut Cluster, at: &At, from: i64, to: &At) -> Outcome {
     let end = end_of(here, at)?;
     let mut next = 0;
@@ -672,6 +673,15 @@ fn copy(here: &mut Cluster, at: &At, from: i64, to: &At) -> Outcome {
         } else {
             fetch_some(here, at, next)?
         };
+        if range.is_lost && next >= from {
+            here.log_notice(&format!(
+                "{}-{}: offsets {next} to {} are not set aside, because retention or a trim has \
+                 removed them since the comparison",
+                at.0,
+                at.1,
+                range.end - 1
+            ));
+        }
         next = range.end;
         let one = [(
             to.clone(),
