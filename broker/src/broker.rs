@@ -299,6 +299,7 @@ impl Broker {
             shares: Arc::new(shares),
             schemas: Arc::new(Schemas::new(seams.services.schema_registry)),
             validation_pool: Arc::new(ValidationPool::new(
+                config.memory.bytes_for(Budget::VALIDATION) as u64,
                 Arc::clone(&seams.clock),
                 Arc::clone(&seams.metrics),
             )),

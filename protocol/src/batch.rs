@@ -324,6 +324,7 @@ impl<'a> Deref for CheckedBatch<'a> {
 pub struct RecordBatch {
     bytes: BytesMut,
     header: BatchHeader,
+    key_hashes: Option<Box<[u64]>>,
 }
 
 impl RecordBatch {
@@ -351,7 +352,11 @@ impl RecordBatch {
             return Err(BatchError::Trailing { trailing });
         }
         let header = *view.header();
-        Ok(RecordBatch { bytes, header })
+        Ok(RecordBatch {
+            bytes,
+            header,
+            key_hashes: None,
+        })
     }
 
     pub fn view(&self) -> RecordBatchView<'_> {
@@ -376,6 +381,15 @@ impl RecordBatch {
 
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
+    }
+
+    /// Keeps the result of [`crate::record::hash_keys`], so that the records are read only once.
+    pub fn set_key_hashes(&mut self, key_hashes: Vec<u64>) {
+        self.key_hashes = Some(key_hashes.into());
+    }
+
+    pub fn key_hashes(&self) -> Option<&[u64]> {
+        self.key_hashes.as_deref()
     }
 
     /// Sets the fields that the leader assigns. The CRC covers neither.

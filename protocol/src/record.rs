@@ -20,11 +20,13 @@ use crate::types::Offset;
 use crate::wire::Reader;
 
 pub(crate) mod codec;
+mod key_hashes;
 mod rewrite;
 #[cfg(test)]
 mod tests;
 
 pub use codec::{Codec, is_common};
+pub use key_hashes::{has_few_keys, hash_keys};
 pub use rewrite::{RecordHead, RewriteError, inspect, rewrite};
 
 use codec::Decompressor;

@@ -4,30 +4,34 @@
 //! ties in favour of the higher partition. An append therefore waits for the next millisecond if
 //! one of its keys was appended to a higher partition in the current one. Large batches are not
 //! inspected, because their round trip rarely fits into a millisecond.
+//!
+//! The keys of the current millisecond are in one hash table of atomics, so an append takes no
+//! lock. A slot of an earlier millisecond counts as free, and the table is never cleared. If two
+//! keys cannot be told apart, or the table is full, an append waits although it need not.
 
-use std::collections::BTreeMap;
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use ottla_protocol::batch::CheckedBatch;
-use ottla_protocol::record::{RecordLimits, Records};
+use ottla_protocol::batch::RecordBatch;
+use ottla_protocol::record::{RecordLimits, has_few_keys, hash_keys};
 use ottla_protocol::types::TopicId;
-use parking_lot::Mutex;
 
 use crate::clock::Clock;
 
-const BATCH_RECORDS_MAX: i32 = 64;
-const BATCH_BYTES_MAX: usize = 16 << 10;
-const SHARDS: usize = 16;
+/// The table holds the keys of about ten million records a second.
+const SLOTS: usize = 1 << 14;
+const PROBES_MAX: usize = 64;
+/// From its highest bit, a slot has the low 26 bits of the time, 18 bits of the key's hash, and the
+/// highest partition to which the key went. A slot that was never used is zero.
+const TIME_SHIFT: u32 = 38;
+const HASH_MASK: u64 = (1 << TIME_SHIFT) - 1 - PARTITION_MASK;
+const PARTITION_MASK: u64 = (1 << 20) - 1;
+/// A request whose time was read up to this much earlier must not replace newer keys.
+const LATE_MAX_MS: u64 = 1_000;
 
-/// The hashes of the keys appended in one millisecond, each with its highest partition.
+/// The table is allocated when the first key arrives.
 #[derive(Default)]
-struct Millisecond {
-    time_ms: i64,
-    partitions: BTreeMap<u64, i32>,
-}
-
-#[derive(Default)]
-pub struct KeyOrder([Mutex<Millisecond>; SHARDS]);
+pub struct KeyOrder(OnceLock<Box<[AtomicU64]>>);
 
 impl KeyOrder {
     /// Returns the append time for a batch that arrived at `now_ms`. May block for up to a
@@ -36,42 +40,56 @@ impl KeyOrder {
         &self,
         topic: TopicId,
         partition: i32,
-        batch: CheckedBatch<'_>,
+        batch: &RecordBatch,
         clock: &dyn Clock,
-        mut now_ms: i64,
+        now_ms: i64,
     ) -> i64 {
-        if batch.header().record_count > BATCH_RECORDS_MAX || batch.size_bytes() > BATCH_BYTES_MAX {
+        if !has_few_keys(batch.header()) {
             return now_ms;
         }
-        let Ok(mut records) = Records::of(batch, RecordLimits::default()) else {
-            return now_ms;
+        // In a compacted topic, validation has hashed the keys unless it rewrote the batch.
+        let hashed;
+        let hashes: &[u64] = match batch.key_hashes() {
+            Some(hashes) => hashes,
+            None => {
+                hashed = hash_keys(batch.view(), RecordLimits::default(), |_| ());
+                hashed.as_deref().unwrap_or_default()
+            }
         };
-        let hasher = BuildHasherDefault::<DefaultHasher>::default();
-        let mut keys = Vec::new();
-        while let Some(Ok(record)) = records.next_ref() {
-            keys.extend(record.key().map(|key| hasher.hash_one((topic.0, key))));
+        let id = topic.0.as_u128();
+        let salt = ((id >> 64) as u64) ^ (id as u64);
+        let keys = hashes.iter().map(|hash| hash ^ salt);
+        if keys.clone().all(|key| self.note(key, partition, now_ms)) {
+            return now_ms;
         }
-        let shard = &self.0[topic.0.as_u128() as usize % SHARDS];
-        let mut recent = shard.lock();
-        let is_behind = |key| recent.partitions.get(key) > Some(&partition);
-        if recent.time_ms == now_ms && keys.iter().any(is_behind) {
-            drop(recent);
-            now_ms = clock.wait_past(now_ms);
-            recent = shard.lock();
+        let next_ms = clock.wait_past(now_ms);
+        for key in keys {
+            self.note(key, partition, next_ms);
         }
-        // A request whose time was read slightly earlier must not clear the keys of the current
-        // millisecond.
-        if !(recent.time_ms - 1_000..=recent.time_ms).contains(&now_ms) {
-            recent.time_ms = now_ms;
-            recent.partitions.clear();
-        }
-        if recent.time_ms == now_ms {
-            for key in keys {
-                let highest = recent.partitions.entry(key).or_default();
-                *highest = partition.max(*highest);
+        next_ms
+    }
+
+    /// Notes that `key` goes to `partition` at `time_ms`. Returns false if it went to a higher
+    /// partition in that millisecond, or the table has no room for it.
+    fn note(&self, key: u64, partition: i32, time_ms: i64) -> bool {
+        let unused = || (0..SLOTS).map(|_| AtomicU64::new(0)).collect();
+        let slots = self.0.get_or_init(unused);
+        let time = (time_ms as u64) << TIME_SHIFT;
+        let partition = u64::from(partition.unsigned_abs()).min(PARTITION_MASK);
+        let hash = (key & HASH_MASK).max(PARTITION_MASK + 1);
+        let entry = time | hash | partition;
+        let is_free = |old: u64| old == 0 || (old.wrapping_sub(time) >> TIME_SHIFT) > LATE_MAX_MS;
+        let is_same_key = |old: u64| (old ^ entry) <= PARTITION_MASK;
+        let update = |old| (is_free(old) || (is_same_key(old) && old < entry)).then_some(entry);
+        for probe in 0..PROBES_MAX {
+            let slot = &slots[(key as usize).wrapping_add(probe) % SLOTS];
+            match slot.fetch_update(Ordering::AcqRel, Ordering::Acquire, update) {
+                Ok(_) => return true,
+                Err(old) if is_same_key(old) => return old == entry,
+                Err(_) => {}
             }
         }
-        now_ms
+        false
     }
 }
 
@@ -108,7 +126,7 @@ mod tests {
             let mut batch = BatchBuilder::new();
             batch.append(0, Some(key.as_bytes()), None, &[]);
             let batch = batch.build().unwrap();
-            order.time_ms(TopicId::ZERO, partition, batch.checked(), &Skipping, now_ms)
+            order.time_ms(TopicId::ZERO, partition, &batch, &Skipping, now_ms)
         };
         assert_eq!(time_ms("a", 1, 7), 7);
         assert_eq!(time_ms("b", 0, 7), 7);
@@ -118,5 +136,33 @@ mod tests {
         assert_eq!(time_ms("a", 1, 7), 8);
         assert_eq!(time_ms("a", 0, 8), 9);
         assert_eq!(time_ms("b", 0, 9), 9);
+    }
+
+    #[test]
+    fn a_batch_that_has_the_hashes_of_its_keys_is_not_read_again() {
+        let order = KeyOrder::default();
+        let time_ms = |key: &str, hash, partition| {
+            let mut batch = BatchBuilder::new();
+            batch.append(0, Some(key.as_bytes()), None, &[]);
+            let mut batch = batch.build().unwrap();
+            batch.set_key_hashes(vec![hash]);
+            order.time_ms(TopicId::ZERO, partition, &batch, &Skipping, 7)
+        };
+        assert_eq!(time_ms("a", 1, 1), 7);
+        assert_eq!(time_ms("a", 500, 0), 7);
+        assert_eq!(time_ms("b", 1, 0), 8);
+    }
+
+    #[test]
+    fn keys_that_share_a_slot_are_told_apart_until_the_table_is_full() {
+        let order = KeyOrder::default();
+        let keys = (1..=PROBES_MAX as u64).map(|number| number << 20);
+        for time_ms in [0, 1, 5_000, (1 << 26) - 1, 1 << 26, 1_800_000_000_000] {
+            // Falling partitions would make a key wait that is mistaken for an earlier one.
+            let mut partitions = keys.clone().zip((1..100).rev());
+            assert!(partitions.all(|(key, partition)| order.note(key, partition, time_ms)));
+            assert!(keys.clone().all(|key| !order.note(key, 0, time_ms)));
+            assert!(!order.note(1_000 << 20, 5, time_ms));
+        }
     }
 }

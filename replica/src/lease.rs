@@ -5,16 +5,18 @@
 //!
 //! `broker/src/cluster/peers/heartbeats.rs` renews the lease.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use parking_lot::Mutex;
+use arc_swap::ArcSwapOption;
 
 /// The leader lease; see the module documentation. The lease of a single-node cluster never
 /// expires.
 #[derive(Default)]
 pub struct Lease {
-    end: Mutex<Option<Instant>>,
+    /// Every network thread reads this for every append with `acks=1`, so it has no lock.
+    end: ArcSwapOption<Instant>,
     is_stalled: AtomicBool,
     is_behind: AtomicBool,
 }
@@ -22,13 +24,13 @@ pub struct Lease {
 impl Lease {
     /// Sets the expiry time. With `None` the lease never expires.
     pub fn lasts_until(&self, end: Option<Instant>) {
-        *self.end.lock() = end;
+        self.end.store(end.map(Arc::new));
     }
 
     pub fn holds(&self, now: Instant) -> bool {
         !self.is_stalled()
             && !self.is_behind.load(Ordering::Acquire)
-            && self.end.lock().is_none_or(|end| now < end)
+            && self.end.load().as_deref().is_none_or(|end| now < *end)
     }
 
     /// Suspends or resumes the lease. A broker that cannot write its metadata log would not learn
@@ -44,5 +46,27 @@ impl Lease {
 
     pub fn is_stalled(&self) -> bool {
         self.is_stalled.load(Ordering::Acquire)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::clock::{Clock as _, RealClock};
+
+    #[test]
+    fn a_reader_keeps_neither_other_readers_nor_a_renewal_waiting() {
+        let lease = Lease::default();
+        let now = RealClock.now();
+        let later = now + Duration::from_secs(1);
+        assert!(lease.holds(later));
+        lease.lasts_until(Some(now));
+        let reading = lease.end.load();
+        assert!(!lease.holds(now));
+        lease.lasts_until(Some(later));
+        assert!(lease.holds(now) && !lease.holds(later));
+        assert_eq!(reading.as_deref(), Some(&now));
     }
 }

@@ -25,6 +25,8 @@ const fn budget(divisor: u64, bytes_max: u64) -> Budget {
 impl Budget {
     /// Requests that are being received or validated.
     pub const REQUESTS: Budget = budget(8, 1 << 30);
+    /// What the large batches that are being validated may decompress to.
+    pub const VALIDATION: Budget = budget(8, 2 << 30);
     /// Large responses that were copied into memory and are not sent yet.
     pub const RESPONSES: Budget = budget(16, 1 << 30);
     /// Results of state queries that have not been fetched. A client accepts no more than the

@@ -54,8 +54,17 @@ pub fn inspect(
     limits: RecordLimits,
     each: impl FnMut(&RecordHead),
 ) -> Result<(), RewriteError> {
-    let mut pass = Pass::open(view, limits)?;
-    pass.all(each, &mut Discard)
+    read_into(view, limits, each, &mut Discard)
+}
+
+/// Like [`inspect`], and passes the records to `sink`.
+pub(super) fn read_into(
+    view: RecordBatchView<'_>,
+    limits: RecordLimits,
+    each: impl FnMut(&RecordHead),
+    sink: &mut impl Sink,
+) -> Result<(), RewriteError> {
+    Pass::open(view, limits)?.all(each, sink)
 }
 
 /// Recompresses a client's batch with another codec, before offsets are assigned. Fails if the
@@ -108,10 +117,15 @@ pub fn rewrite(
     Ok(builder.seal(bytes)?)
 }
 
-/// The destination of the records while a batch is read: it discards or re-encodes them.
-trait Sink {
-    /// True if the sink ignores the record data, so that only the heads are needed.
+/// The destination of the records while a batch is read: it discards them, hashes their keys or
+/// re-encodes them.
+pub(super) trait Sink {
+    /// True if the sink needs at most the keys. A record that is contiguous in memory then causes
+    /// only a call of [`Sink::whole_key`].
     const DISCARDS: bool = false;
+
+    #[inline]
+    fn whole_key(&mut self, _key: &[u8]) {}
 
     /// Starts a record, in which `rest` bytes follow the key length. Returns false to stop reading
     /// the batch.
@@ -218,7 +232,7 @@ impl<'a> Pass<'a> {
         let mut index = 0;
         loop {
             if S::DISCARDS && index < count {
-                let shown = self.whole_records(index, &mut each);
+                let shown = self.whole_records(index, &mut each, sink);
                 index = shown.map_err(|error| RewriteError::Record { index, error })?;
             }
             if index == count {
@@ -249,6 +263,7 @@ impl<'a> Pass<'a> {
         &mut self,
         from: u32,
         each: &mut impl FnMut(&RecordHead),
+        sink: &mut impl Sink,
     ) -> Result<u32, RecordError> {
         let header = self.header;
         let count = header.record_count as u32;
@@ -260,14 +275,17 @@ impl<'a> Pass<'a> {
         let mut index = from;
         let mut read = 0;
         while index < count
-            && let Some((timestamp_delta, offset_delta, has_key)) = whole_record(&mut reader)
+            && let Some((timestamp_delta, offset_delta, key)) = whole_record(&mut reader)
         {
             each(&RecordHead {
                 index,
                 offset_delta,
                 timestamp: timestamp(&header, timestamp_delta),
-                has_key,
+                has_key: key.is_some(),
             });
+            if let Some(key) = key {
+                sink.whole_key(key);
+            }
             index += 1;
             read = reader.position();
         }
@@ -407,22 +425,25 @@ impl<'a> Pass<'a> {
 }
 
 /// Parses a record that is complete and well formed. Returns its timestamp delta, its offset delta,
-/// and whether it has a key.
+/// and its key.
 #[inline(always)]
-fn whole_record(reader: &mut Reader<'_>) -> Option<(i64, i32, bool)> {
+fn whole_record<'a>(reader: &mut Reader<'a>) -> Option<(i64, i32, Option<&'a [u8]>)> {
     let len = usize::try_from(reader.varint().ok()?).ok()?;
     let end = reader.position().checked_add(len)?;
     let _attributes = reader.u8().ok()?;
     let timestamp_delta = reader.varlong().ok()?;
     let offset_delta = reader.varint().ok().filter(|delta| *delta >= 0)?;
-    let has_key = skip_field(reader)?;
+    let key = match reader.varint().ok()? {
+        -1 => None,
+        len => Some(reader.take(usize::try_from(len).ok()?).ok()?),
+    };
     skip_field(reader)?;
     // Each header takes at least two bytes, so a false header count fails quickly.
     for _ in 0..usize::try_from(reader.varint().ok()?).ok()? {
         skip_field(reader).filter(|has_key| *has_key)?;
         skip_field(reader)?;
     }
-    (reader.position() == end).then_some((timestamp_delta, offset_delta, has_key))
+    (reader.position() == end).then_some((timestamp_delta, offset_delta, key))
 }
 
 /// Skips a field. Returns false if it is null.

@@ -178,7 +178,7 @@ impl Partition {
         let PartitionContext {
             key_order, clock, ..
         } = &*self.context;
-        key_order.time_ms(self.topic_id, self.index, batch.checked(), &**clock, now_ms)
+        key_order.time_ms(self.topic_id, self.index, batch, &**clock, now_ms)
     }
 
     /// Returns the leader epoch of the record before `start`, if that is still the log start offset

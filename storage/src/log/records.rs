@@ -16,7 +16,9 @@
 //! windows and the configured limits.
 
 use ottla_protocol::batch::{BatchHeader, Compression, RecordBatch, TimestampType};
-use ottla_protocol::record::{Codec, RecordError, Records, inspect, is_common, rewrite};
+use ottla_protocol::record::{
+    Codec, RecordError, Records, has_few_keys, hash_keys, inspect, is_common, rewrite,
+};
 
 use super::error::AppendError;
 use super::validate::{self, Rules};
@@ -128,7 +130,13 @@ impl RecordValidator {
                 return Ok(batch);
             }
             let mut rules = Rules::new(&header, config, now_ms);
-            let passed = inspect(batch.view(), config.record_limits, |head| rules.see(head));
+            let limits = config.record_limits;
+            let passed = if config.compacted && has_few_keys(&header) {
+                let hashes = hash_keys(batch.view(), limits, |head| rules.see(head));
+                hashes.map(|hashes| batch.set_key_hashes(hashes))
+            } else {
+                inspect(batch.view(), limits, |head| rules.see(head))
+            };
             let ((), walked) = rules.finish(passed)?;
             let codec = header.compression();
             let is_common = codec.is_ok_and(|codec| is_common(codec, batch.view().records()));

@@ -74,6 +74,23 @@ fn records(batch: &RecordBatch) -> Vec<Record> {
 }
 
 #[test]
+fn a_small_batch_for_a_compacted_topic_keeps_the_hashes_of_its_keys() {
+    let compacted = LogConfig {
+        compacted: true,
+        ..LogConfig::default()
+    };
+    for codec in CODECS {
+        let hashes = |config: &LogConfig, count| {
+            let validated = run(config, &batch(codec, count)).unwrap();
+            validated.key_hashes().map(<[u64]>::len)
+        };
+        assert_eq!(hashes(&compacted, 64), Some(64));
+        assert_eq!(hashes(&compacted, 65), None);
+        assert_eq!(hashes(&LogConfig::default(), 64), None);
+    }
+}
+
+#[test]
 fn a_batch_in_the_codec_of_its_topic_stays_byte_for_byte() {
     for codec in CODECS {
         let sent = batch(codec, 5);
