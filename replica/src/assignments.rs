@@ -24,7 +24,7 @@ use ottla_protocol::batch::{Compression as BatchCompression, TimestampType as Ba
 use ottla_protocol::record::Codec;
 use ottla_protocol::schema_id::SCHEMAS_TOPIC;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId, TopicPartition};
-use ottla_storage::journal::ALL_SEGMENTS;
+use ottla_storage::journal::{ALL_SEGMENTS, FlushTiming};
 use ottla_storage::log::{Log, LogConfig, LogError, TailBudget, Validation};
 use ottla_storage::{checkpoint, layout};
 use parking_lot::Mutex;
@@ -664,6 +664,14 @@ fn recompression(topic: &TopicConfig) -> Option<Codec> {
     Some(Codec { compression, level })
 }
 
+fn flush_timing(topic: &TopicConfig) -> FlushTiming {
+    match (topic.durability, topic.flush_messages.or(topic.flush_ms)) {
+        (Durability::Commit, _) => FlushTiming::Immediate,
+        (Durability::Memory, None) => FlushTiming::Never,
+        (Durability::Interval | Durability::Memory, _) => FlushTiming::Delayed,
+    }
+}
+
 /// Extracts the log's settings from the topic and broker configuration.
 pub fn log_config(applier: &MetadataApplier, topic: &TopicConfig) -> LogConfig {
     let live = applier.live_config.get();
@@ -690,6 +698,7 @@ pub fn log_config(applier: &MetadataApplier, topic: &TopicConfig) -> LogConfig {
         recompression: recompression(topic),
         record_limits: live.record_limits,
         tail_budget: Arc::clone(&applier.tail_budget),
+        flush_timing: flush_timing(topic),
         zeros_from_bytes: applier.zeros_from_bytes.load(Ordering::Relaxed),
         ..LogConfig::default()
     }

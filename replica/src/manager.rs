@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 
 use ottla_config::Config;
+use ottla_config::memory::Budget;
 use ottla_controller::MetadataImage;
 use ottla_metrics::Metrics;
 use ottla_protocol::types::BrokerId;
@@ -112,8 +113,11 @@ impl ReplicaManager {
         log_dirs.limit_dirty(live.disk_writes.dirty_max_bytes, seams.memory_bytes);
         log_dirs.cordon(&live.cordoned_log_dirs);
         let mut rng = StdRng::seed_from_u64(seams.seed);
+        let buffers_bytes = config.memory.bytes_for(Budget::JOURNAL_BUFFERS);
         for dir in log_dirs.iter() {
             dir.journal.set_salt(rng.random());
+            let share_bytes = buffers_bytes / log_dirs.iter().len();
+            dir.journal.set_buffers_max_bytes(share_bytes);
         }
         let rng = Arc::new(Mutex::new(rng));
         let live_config = Arc::new(LiveConfig::new(live));

@@ -1,10 +1,11 @@
 //! The write-ahead journal of a log directory: one sync makes appends to many logs durable.
 //!
-//! A log writes its batches to its segment as always. A flush copies the bytes that are not durable
-//! yet into one block of the journal, together with those of other logs, and syncs only that. Two
-//! files take turns. When one is full it is sealed, the segments that it covers are synced, and it
-//! is recycled. After a crash [`replay`] writes back what the segments lack, before any log is
-//! opened. Design: `docs/contributing/adr/0031-one-journal-for-each-log-directory.md`.
+//! A log writes its batches to its segment as always, and keeps a copy in memory. A flush puts that
+//! copy into one block of the journal, together with those of other logs, and syncs only that. No
+//! segment is read, and an append takes none of the journal's locks. Two files take turns. When one
+//! is full it is sealed, the segments that it covers are synced, and it is recycled. After a crash
+//! [`replay`] writes back what the segments lack, before any log is opened.
+//! Design: `docs/contributing/adr/0031-one-journal-for-each-log-directory.md`.
 //!
 //! Invariants:
 //! - One block is written at a time, and no page of a synced block is written again. So only the
@@ -19,7 +20,6 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
@@ -29,6 +29,7 @@ use parking_lot::Mutex;
 use crate::disk::{Disk, DiskFile};
 use crate::layout;
 
+mod buffer;
 mod covered;
 mod file;
 mod format;
@@ -36,6 +37,8 @@ mod read;
 mod replay;
 mod superseded;
 
+pub use buffer::{APPEND_BYTES_MAX, FlushTiming};
+pub(crate) use buffer::{Buffer, BufferBudget};
 use covered::Covered;
 use file::{JournalFile, WriteError};
 pub use format::SegmentPosition;
@@ -72,13 +75,15 @@ pub(crate) struct LogState {
     pub(crate) is_closed: AtomicBool,
 }
 
-/// A range of whole batches in a segment, directly after the segment's durable part.
+/// Whole batches of a segment, directly after the segment's durable part.
 pub(crate) struct Append {
     pub(crate) folder: Arc<str>,
     pub(crate) topic_id: TopicId,
     pub(crate) base_offset: Offset,
     pub(crate) file: Arc<dyn DiskFile>,
-    pub(crate) range: Range<u32>,
+    /// The position of the batches in the segment.
+    pub(crate) position: u32,
+    pub(crate) batches: Buffer,
     /// Whether the folder, or a name in it, is not synced yet.
     pub(crate) has_new_names: bool,
     pub(crate) log: Arc<LogState>,
@@ -130,6 +135,7 @@ pub struct Journal {
     run: AtomicU32,
     /// The total size of both files. With 0, the journal accepts no appends.
     size_bytes: AtomicU64,
+    pub(crate) buffers: Arc<BufferBudget>,
     /// Serialises recycling. Locked before `writer`.
     recycling: Mutex<()>,
     writer: Mutex<Writer>,
@@ -144,6 +150,7 @@ impl Journal {
             salt: AtomicU64::new(0),
             run: AtomicU32::new(0),
             size_bytes: AtomicU64::new(0),
+            buffers: Arc::default(),
             recycling: Mutex::default(),
             writer: Mutex::default(),
         }
@@ -164,6 +171,17 @@ impl Journal {
     /// that is recycled.
     pub fn set_size_bytes(&self, size_bytes: u64) {
         self.size_bytes.store(size_bytes, Ordering::Relaxed);
+    }
+
+    /// Limits the memory of the batches that wait for a commit. A log whose batches do not fit
+    /// syncs its own segment.
+    pub fn set_buffers_max_bytes(&self, max_bytes: usize) {
+        self.buffers.limit_bytes.store(max_bytes, Ordering::Relaxed);
+    }
+
+    /// Returns the memory of the batches that wait for a commit.
+    pub fn buffered_bytes(&self) -> usize {
+        self.buffers.used_bytes.load(Ordering::Relaxed)
     }
 
     pub fn is_enabled(&self) -> bool {
@@ -406,20 +424,18 @@ impl Writer {
     }
 }
 
-/// Copies the batches from their segment into the block. Returns false if the log has been released
-/// since, or if the batches do not read back intact. The log's own sync then determines the
-/// outcome.
+/// Copies the batches into the block. Returns false if the log has been released since, in which
+/// case its own sync determines the outcome.
 fn copy(append: &Append, block: &mut Block) -> bool {
+    if append.log.releases.load(Ordering::Acquire) != append.releases {
+        return false;
+    }
     let place = SegmentPosition {
         folder: &append.folder,
         topic_id: append.topic_id,
         base_offset: append.base_offset,
-        position: append.range.start,
+        position: append.position,
     };
-    let read = |into: &mut [u8]| {
-        let read = append.file.read_at(u64::from(place.position), into);
-        read.is_ok_and(|read| read == into.len()) && format::are_whole_batches(into)
-    };
-    append.log.releases.load(Ordering::Acquire) == append.releases
-        && block.push_append(&place, append.range.len(), read)
+    block.push_append(&place, append.batches.bytes());
+    true
 }

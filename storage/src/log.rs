@@ -33,6 +33,7 @@ use ottla_protocol::record::{Codec, RecordLimits};
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerId, TopicId};
 
 use crate::disk::Disk;
+use crate::journal::FlushTiming;
 use crate::sync::Mutex;
 
 mod ahead;
@@ -110,7 +111,7 @@ use ahead::Ahead;
 use compact::PendingSwap;
 use error::AtPath;
 use history::OwnTimeline;
-use journaled::{FilePosition, JournalLink};
+use journaled::{Buffered, FilePosition, JournalLink};
 use producers::idle::IdleProducers;
 use segment::Segment;
 use tail::Tail;
@@ -162,6 +163,7 @@ pub struct LogConfig {
     pub record_limits: RecordLimits,
     /// The memory budget for tail caches, shared by all logs of a broker.
     pub tail_budget: Arc<TailBudget>,
+    pub flush_timing: FlushTiming,
 }
 
 impl Default for LogConfig {
@@ -187,6 +189,7 @@ impl Default for LogConfig {
             recompression: None,
             record_limits: RecordLimits::default(),
             tail_budget: TailBudget::new(64 << 20),
+            flush_timing: FlushTiming::Immediate,
         }
     }
 }
@@ -210,6 +213,9 @@ pub struct Log {
     /// All data before this position is synced or in the journal.
     durable: FilePosition,
     journal: Option<JournalLink>,
+    /// The batches for the next flush through the journal. The lock lets a flush, which begins
+    /// with a shared reference, take them.
+    buffered: parking_lot::Mutex<Buffered>,
     /// All records below this offset are synced together with their indexes, epochs and producer
     /// state.
     checkpointed: Offset,
@@ -302,6 +308,7 @@ impl Log {
             recovery_point: start,
             durable: (start, 0),
             journal: None,
+            buffered: parking_lot::Mutex::default(),
             checkpointed: start,
             epochs: EpochHistory::default(),
             deleted_epochs: EpochHistory::default(),

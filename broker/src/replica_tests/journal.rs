@@ -46,6 +46,18 @@ fn a_start_replays_records_and_folders_that_only_the_journal_has() {
 }
 
 #[test]
+fn batches_wait_in_memory_for_the_journal_only_if_their_topic_is_flushed() {
+    for (class, is_kept) in [("commit", true), ("interval", true), ("memory", false)] {
+        let test = TestBroker::new();
+        test.create_topic("t", 1);
+        test.set_config(2, "t", "ottla.durability", class);
+        let dir = test.replicas.log_dirs.iter().next().unwrap();
+        test.append("t", 0, &[b"value"]);
+        assert_eq!(dir.journal.buffered_bytes() > 0, is_kept, "{class}");
+    }
+}
+
+#[test]
 fn a_deleted_topic_does_not_come_back_from_the_journal() {
     let test = TestBroker::new();
     test.create_topic("t", 2);

@@ -36,6 +36,8 @@ impl Budget {
     pub const COMPARISON: Budget = budget(16, u64::MAX);
     /// One fold over HTTP.
     pub const FOLD: Budget = budget(64, 32 << 20);
+    /// Batches that wait for the journals of all log directories.
+    pub const JOURNAL_BUFFERS: Budget = budget(32, 256 << 20);
     /// Each of the smaller caches.
     pub const CACHE: Budget = budget(64, 64 << 20);
     /// Requests of clients that have not logged in.

@@ -1,7 +1,7 @@
 //! The journal's file format: blocks of records, as described in `docs/contributing/formats.md`.
 
 use bytes::{Buf, BufMut};
-use ottla_protocol::batch::{RecordBatchView, checksum};
+use ottla_protocol::batch::checksum;
 use ottla_protocol::types::{Offset, TopicId};
 use uuid::Uuid;
 
@@ -92,26 +92,14 @@ impl Block {
         head.put_slice(folder.as_bytes());
     }
 
-    /// Adds an append record, calling `fill` with `len` bytes for the batches. If `fill` returns
-    /// false, the block is left unchanged.
-    pub(super) fn push_append(
-        &mut self,
-        place: &SegmentPosition<'_>,
-        len: usize,
-        fill: impl FnOnce(&mut [u8]) -> bool,
-    ) -> bool {
-        let before = self.len;
+    pub(super) fn push_append(&mut self, place: &SegmentPosition<'_>, batches: &[u8]) {
         self.push_head(APPEND, place.folder);
-        let mut rest = self.extend(32 + len);
+        let mut rest = self.extend(32 + batches.len());
         rest.put_slice(place.topic_id.0.as_bytes());
         rest.put_i64(place.base_offset.0);
         rest.put_u32(place.position);
-        rest.put_u32(len as u32);
-        let filled = fill(rest);
-        if !filled {
-            self.len = before;
-        }
-        filled
+        rest.put_u32(batches.len() as u32);
+        rest.put_slice(batches);
     }
 
     pub(super) fn push_release(&mut self, folder: &str, below: Offset) {
@@ -185,15 +173,4 @@ fn parse_record<'a>(rest: &mut &'a [u8]) -> Option<Record<'a>> {
         }
         _ => None,
     }
-}
-
-/// Whether the bytes are batches with valid checksums, and nothing else.
-pub(super) fn are_whole_batches(mut bytes: &[u8]) -> bool {
-    while !bytes.is_empty() {
-        match RecordBatchView::parse(bytes) {
-            Ok(batch) if batch.crc_is_valid() => bytes = &bytes[batch.size_bytes()..],
-            _ => return false,
-        }
-    }
-    true
 }

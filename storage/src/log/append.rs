@@ -177,6 +177,7 @@ impl Log {
             }
         };
         self.unwritten_firsts.written(&header);
+        self.buffer(position, batch.bytes());
         self.note(position, &header, marker.as_ref(), at.now_ms);
         if at.origin != Origin::Replica {
             self.note_time(&header, marker.is_some_and(|end| end.committed), at.now_ms);

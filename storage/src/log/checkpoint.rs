@@ -228,6 +228,7 @@ impl Log {
         if self.poisoned {
             return work;
         }
+        self.resume_buffering();
         work.up_to = self.log_end_offset;
         work.sync_metadata = self.directory.metadata_unsynced;
         if self.recovery_point < self.log_end_offset {
@@ -369,10 +370,13 @@ impl Log {
             Err(error) if is_out_of_descriptors(&error) => return,
             Err(_) => self.poisoned = true,
         }
+        if self.poisoned {
+            self.drop_buffered();
+        }
         if self.poisoned || self.was_truncated_since(&work) {
             return;
         }
-        self.durable = self.durable.max(work.end);
+        self.advance_durable(work.end);
         if let Some(link) = &mut self.journal {
             link.permit = work.permit.filter(|_| work.is_journaled);
         }

@@ -1,8 +1,9 @@
 //! The log's side of its directory's journal: decides which flushes can use the journal, and
 //! releases segments from it before any change to bytes that it may cover.
 //!
-//! The journal takes the active segment's bytes after the durable end. A flush that must make more
-//! durable (an earlier segment, a truncation, a renamed folder) syncs the log's own files.
+//! The journal takes the active segment's bytes after the durable end, from memory
+//! (`journaled/buffered.rs`). A flush syncs the log's own files if those bytes are not in memory,
+//! or if it must make more durable (an earlier segment, a truncation, a renamed folder).
 
 use std::io;
 use std::sync::Arc;
@@ -14,6 +15,10 @@ use super::error::{AtPath, LogError};
 use super::{FlushWork, Log};
 use crate::disk::UnsyncedPermit;
 use crate::journal::{ALL_SEGMENTS, Append, Committed, Journal, LogState};
+
+mod buffered;
+
+pub(super) use buffered::Buffered;
 
 /// A position in a log's files: a segment's base offset, and a byte position in it.
 pub(super) type FilePosition = (Offset, u32);
@@ -49,6 +54,7 @@ impl Log {
     /// Lets flushes use the journal of the log's disk. The log must be fully synced.
     pub fn use_journal(&mut self, journal: Arc<Journal>) {
         self.durable = self.files_end();
+        self.drop_buffered();
         let state = Arc::default();
         self.journal = Some(JournalLink {
             journal,
@@ -64,6 +70,37 @@ impl Log {
         })
     }
 
+    /// Keeps a batch for the journal that was written to the active segment at `position`.
+    pub(super) fn buffer(&mut self, position: u32, batch: &[u8]) {
+        let link = self.journal.as_ref();
+        let link = link.filter(|link| link.journal.is_enabled());
+        if let (Some(link), Some(active)) = (link, self.segments.last()) {
+            self.buffered.get_mut().push(
+                (active.base_offset, position),
+                batch,
+                &link.journal.buffers,
+                self.config.flush_timing,
+            );
+        }
+    }
+
+    /// Lets the journal take the batches that follow a flush which begins now.
+    pub(super) fn resume_buffering(&self) {
+        self.buffered.lock().resume_at(self.files_end());
+    }
+
+    /// Drops the batches in memory, because they may no longer be those of the segment.
+    pub(super) fn drop_buffered(&mut self) {
+        let end = self.files_end();
+        *self.buffered.get_mut() = Buffered::at(end);
+    }
+
+    /// Records that all data before `end` is synced or in the journal.
+    pub(super) fn advance_durable(&mut self, end: FilePosition) {
+        self.durable = self.durable.max(end);
+        self.buffered.get_mut().drop_before(self.durable);
+    }
+
     /// Like [`Log::begin_flush`], for [`FlushWork::commit`]. Returns `None` unless the journal can
     /// take all non-durable data and that is at most `max_bytes`.
     pub fn begin_journal_flush(&self, max_bytes: u32) -> Option<FlushWork> {
@@ -77,20 +114,24 @@ impl Log {
         if !fits || is_renamed || self.poisoned || self.trim_pending || self.zeros.has_trims() {
             return None;
         }
+        if !self.buffered.lock().spans(self.durable, self.files_end()) {
+            return None;
+        }
+        let permit = link
+            .permit
+            .clone()
+            .or_else(|| self.disk.permit_unsynced())?;
         let append = Append {
             folder: Arc::clone(&self.dir),
             topic_id: self.topic_id,
             base_offset,
             file: Arc::clone(active.open_file()?),
-            range: from..active.size_bytes,
+            position: from,
+            batches: self.buffered.lock().take(),
             has_new_names: self.directory.changes > self.directory.synced,
             log: Arc::clone(&link.state),
             releases: link.state.releases.load(Ordering::Acquire),
         };
-        let permit = link
-            .permit
-            .clone()
-            .or_else(|| self.disk.permit_unsynced())?;
         let mut work = self.begin_flush();
         work.permit = Some(permit);
         work.append = Some(append);
@@ -126,7 +167,8 @@ impl Log {
 impl FlushWork {
     /// Returns the number of bytes that [`FlushWork::commit`] would copy.
     pub fn journal_bytes(&self) -> u64 {
-        self.append.as_ref().map_or(0, |one| one.range.len() as u64)
+        let append = self.append.as_ref();
+        append.map_or(0, |one| one.batches.bytes().len() as u64)
     }
 
     /// Makes several flushes from [`Log::begin_journal_flush`] durable together, instead of

@@ -242,6 +242,7 @@ impl Log {
         self.tail.clear();
         self.recovery_point = self.recovery_point.min(end);
         self.durable = self.durable.min(self.files_end());
+        self.drop_buffered();
         let snapshot = self.snapshots.range(..=end).next_back().copied();
         let promised = snapshot.unwrap_or_else(|| self.segments_start());
         self.checkpointed = self.checkpointed.min(promised).min(self.recovery_point);
@@ -363,6 +364,7 @@ impl Log {
         self.tail.clear();
         self.recovery_point = offset;
         self.durable = (offset, 0);
+        self.drop_buffered();
         self.checkpointed = offset;
         self.compacted_to = offset;
         Ok(())

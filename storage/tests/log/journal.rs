@@ -18,6 +18,8 @@ use uuid::Uuid;
 use super::journaling::{Journaling, SIZES_BYTES};
 use super::world::read_all;
 
+mod buffers;
+
 const LARGE: u64 = SIZES_BYTES[2];
 const SEGMENT: &str = "t-0/00000000000000000000.log";
 
