@@ -71,6 +71,12 @@ pub fn observe(broker: &Broker) -> Observation {
             .iter()
             .map(|dir| (Arc::clone(&dir.path), dir.dirty.used_bytes()))
             .collect(),
+        open_files_exceeded: broker
+            .replicas
+            .log_dirs
+            .iter()
+            .map(|dir| dir.disk.open_files_exceeded())
+            .sum(),
         open_transactions,
         oldest_transaction_ms,
         image_lag_records,

@@ -135,12 +135,18 @@ pub trait Disk: Send + Sync + 'static {
     /// hint.
     fn set_modified_ms(&self, path: &str, modified_ms: i64) -> io::Result<()>;
     /// If very many files are open, closes the descriptors of those unused since the last call.
-    /// They are reopened on demand. This is a hint, meant to be called every few seconds.
+    /// They are reopened on demand. This is a hint, meant to be called every few seconds. It may
+    /// sync the file system in order to close files with unsynced writes.
     fn close_idle(&self) {}
-    /// Returns a permit to keep one more file unsynced, and therefore open, for a long time.
-    /// Returns `None` if descriptors are too scarce.
+    /// Returns a permit to keep one more file unsynced for a long time. Returns `None` if such a
+    /// file must stay open and descriptors are too scarce.
     fn permit_unsynced(&self) -> Option<UnsyncedPermit> {
         Some(Arc::new(()))
+    }
+    /// Counts how often the limit of open files has closed a file with unsynced writes or denied a
+    /// permit.
+    fn open_files_exceeded(&self) -> u64 {
+        0
     }
     /// Returns the space available to this process, which excludes the file system's reserve.
     fn free_bytes(&self) -> io::Result<u64>;

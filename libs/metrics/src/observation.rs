@@ -204,6 +204,8 @@ pub struct Observation {
     pub tail_bytes: u64,
     /// The bytes that are written but not yet on disk, for each log directory.
     pub dirty: Vec<(Arc<str>, u64)>,
+    /// How often the limit of open files has slowed writes, in all log directories.
+    pub open_files_exceeded: u64,
     /// The number of open transactions that this broker coordinates.
     pub open_transactions: usize,
     /// The age of the oldest open transaction.

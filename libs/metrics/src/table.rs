@@ -874,6 +874,13 @@ pub const METRICS: &[Metric] = &[
         "Bytes written to the write-ahead journals, with their padding.",
         Count(|gathered| gathered.counters.journal_bytes),
     ),
+    counter(
+        "ottla_open_files_exceeded_total",
+        "events",
+        "Times that the limit of open files closed a file with unsynced writes, or kept a flush \
+         out of the journal. If it grows, raise ulimit -n or ottla.max.open.files.",
+        Count(|gathered| gathered.observation.open_files_exceeded),
+    ),
     gauge(
         "ottla_dirty_bytes",
         "bytes",

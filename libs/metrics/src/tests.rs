@@ -90,6 +90,7 @@ fn observation() -> Observation {
             ..CleanerSample::default()
         },
         tail_bytes: 11,
+        open_files_exceeded: 3,
         dirty: vec![(Arc::from("/data"), 12)],
         open_transactions: 2,
         oldest_transaction_ms: 1_500,

@@ -4,8 +4,8 @@
 //! With few clients, many segment files can stay open. That avoids reopening them, and avoids
 //! waiting for an fsync just to close a file. As connections arrive, idle files are closed, down to
 //! a minimum with which the logs still work, and they may be reopened when the connections are
-//! gone. Unused logs close their files anyway. A file with unsynced writes stays open, which lowers
-//! the connection limit accordingly. As a result, neither accepting a connection nor opening a file
+//! gone. Unused logs close their files anyway. A file that is in use stays open, which lowers the
+//! connection limit accordingly. As a result, neither accepting a connection nor opening a file
 //! fails for lack of a descriptor.
 
 use std::sync::Arc;
@@ -20,9 +20,8 @@ use ottla_config::Config;
 const OTHER: u64 = 512;
 /// The minimum reserve. An idle broker uses about 24 such descriptors, however low its limit is.
 const OTHER_MIN: u64 = 32;
-/// Without clients, segment files may use one in `FILES_SHARE` descriptors, up to `FILES_MAX`.
+/// Without clients, segment files may use one in `FILES_SHARE` descriptors.
 const FILES_SHARE: u64 = 2;
-const FILES_MAX: u64 = 16_384;
 /// With many clients, segment files keep one in `FILES_KEPT_SHARE` descriptors, up to
 /// `FILES_KEPT_MAX`.
 const FILES_KEPT_SHARE: u64 = 32;
@@ -91,9 +90,7 @@ pub(super) fn files_max(config: &Config) -> usize {
 fn files_max_of(limit: u64, files_wanted: u64) -> u64 {
     match files_wanted {
         // Always leave a quarter of the descriptors for clients.
-        0 => (limit / FILES_SHARE)
-            .min(FILES_MAX)
-            .min(limit - other(limit) - limit / 4),
+        0 => (limit / FILES_SHARE).min(limit - other(limit) - limit / 4),
         wanted => wanted,
     }
 }
@@ -137,6 +134,12 @@ mod tests {
         assert_eq!(files_max(18_863), 625);
         assert_eq!(files_max(u32::MAX), 625);
         assert_eq!(files_max(10), 10_000);
+    }
+
+    #[test]
+    fn the_budget_of_files_follows_the_limit_of_the_process() {
+        assert_eq!(files_max_of(1_024, 0), 512);
+        assert_eq!(files_max_of(524_288, 0), 262_144);
     }
 
     #[test]

@@ -34,8 +34,8 @@ pub(super) trait Evict: Send + Sync {
 /// One process's limits on file descriptors and memory maps for data files.
 pub struct Budget {
     pub(super) files: Arc<Pool>,
-    /// Files that a journal leaves unsynced. They cannot be closed without a sync, so they may use
-    /// only part of the descriptors.
+    /// Files that a journal leaves unsynced. Where they cannot be closed without a sync, they may
+    /// use only part of the descriptors.
     pub(super) unsynced: Arc<Pool>,
     pub(super) maps: Arc<Pool>,
 }

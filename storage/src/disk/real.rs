@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
 use std::path::Path;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
 use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, Timespec, Timestamps};
@@ -22,14 +22,16 @@ use super::budget::Budget;
 use super::{
     DirEntry, Disk, DiskFile, NoMemoryToOpen, UnsyncedPermit, check_path, is_out_of_descriptors,
 };
-use crate::sync::{AtomicU64, Mutex};
+use crate::sync::Mutex;
 
 mod file;
+mod idle;
+mod syncfs;
 
 use file::{OpenFile, RealFile};
+use idle::Sweeps;
+use syncfs::Syncfs;
 
-/// Idle files are not closed while the process has at most this many open.
-const IDLE_FILES_KEPT: usize = 512;
 /// The number of idle files to close when the process runs out of descriptors.
 const EMERGENCY_CLOSE_COUNT: usize = 16;
 
@@ -44,15 +46,20 @@ pub struct RealDisk {
 
 struct Shared {
     root: OwnedFd,
+    /// The number of the root's device.
+    device: u64,
     honours_syncfs: bool,
+    /// Every `syncfs` of `root` goes through it, because each call consumes an error.
+    syncfs: Syncfs,
     /// Without `syncfs`, this descriptor is given up to sync a directory when no other is left.
     spare: Mutex<Option<OwnedFd>>,
     budget: Arc<Budget>,
     /// The files by their current path. The lock is held across every change of names, so that a
     /// file is always reopened under the right path.
     registry: Mutex<BTreeMap<String, Weak<RealFile>>>,
-    /// The budget's logical time at the last scan for idle files.
-    idle_since: AtomicU64,
+    sweeps: parking_lot::Mutex<Sweeps>,
+    /// See [`Disk::open_files_exceeded`].
+    exceeded: AtomicU64,
 }
 
 impl RealDisk {
@@ -71,12 +78,15 @@ impl RealDisk {
         let honours_syncfs = kind.is_ok_and(|kind| HONOUR_SYNCFS.contains(&kind));
         let spare = (!honours_syncfs).then(|| descriptor.try_clone());
         let shared = Shared {
+            device: rustix::fs::fstat(&descriptor)?.st_dev,
             root: descriptor,
             honours_syncfs,
+            syncfs: Syncfs::new(honours_syncfs),
             spare: Mutex::new(spare.transpose()?),
             budget: Arc::clone(budget),
             registry: Mutex::default(),
-            idle_since: AtomicU64::new(0),
+            sweeps: parking_lot::Mutex::default(),
+            exceeded: AtomicU64::new(0),
         };
         Ok(RealDisk {
             shared: Arc::new(shared),
@@ -125,11 +135,10 @@ impl Shared {
 
     /// Whether no folder in the root is a mount point, or a link to another file system.
     fn is_one_file_system(&self) -> io::Result<bool> {
-        let device = rustix::fs::fstat(&self.root)?.st_dev;
         for entry in Dir::new(self.open_dir("")?)? {
             let entry = entry?;
             let stat = rustix::fs::statat(&self.root, entry.file_name(), AtFlags::empty());
-            if entry.file_name() != c".." && stat.is_ok_and(|stat| stat.st_dev != device) {
+            if entry.file_name() != c".." && stat.is_ok_and(|stat| stat.st_dev != self.device) {
                 return Ok(false);
             }
         }
@@ -152,7 +161,7 @@ impl Shared {
             Err(error) if is_out_of_descriptors(&error) => {
                 // A missing directory must be an error on this path too.
                 rustix::fs::statat(&self.root, self.at(path), AtFlags::empty())?;
-                Ok(rustix::fs::syncfs(&self.root)?)
+                self.syncfs.run(&self.root)
             }
             Err(error) => Err(error),
         }
@@ -328,7 +337,7 @@ impl Disk for RealDisk {
         if !(self.shared.honours_syncfs && self.shared.is_one_file_system()?) {
             return Err(ErrorKind::Unsupported.into());
         }
-        Ok(rustix::fs::syncfs(&self.shared.root)?)
+        self.shared.syncfs.run(&self.shared.root)
     }
 
     fn modified_ms(&self, path: &str) -> io::Result<Option<i64>> {
@@ -352,28 +361,23 @@ impl Disk for RealDisk {
         Ok(rustix::fs::utimensat(root, path, &times, AtFlags::empty())?)
     }
 
-    /// Files with unsynced writes stay open, because closing them would wait for the disk.
     fn close_idle(&self) {
-        let budget = &self.shared.budget;
-        let since = self.shared.idle_since.swap(budget.files.tick(), Relaxed);
-        let mut surplus = budget.open_files().saturating_sub(IDLE_FILES_KEPT);
-        if surplus == 0 {
-            return;
-        }
-        // Release the registry's lock before locking the files or dropping a last handle.
-        let files: Vec<Arc<RealFile>> = {
-            let registry = self.shared.registry.lock();
-            registry.values().filter_map(Weak::upgrade).collect()
-        };
-        for file in files {
-            if surplus > 0 && file.close_if_idle(since) {
-                surplus -= 1;
-            }
-        }
+        self.shared.close_idle();
     }
 
+    /// There is no limit where unsynced files can be closed. That begins only when the permits run
+    /// out, because a later sync of such a file has to wait for the whole file system.
     fn permit_unsynced(&self) -> Option<UnsyncedPermit> {
-        Some(Arc::new(self.shared.budget.unsynced.take()?))
+        let permit = self.shared.budget.unsynced.take();
+        if permit.is_none() && !self.shared.syncfs.rely_on() {
+            self.shared.exceeded.fetch_add(1, Relaxed);
+            return None;
+        }
+        Some(Arc::new(permit))
+    }
+
+    fn open_files_exceeded(&self) -> u64 {
+        self.shared.exceeded.load(Relaxed)
     }
 
     fn free_bytes(&self) -> io::Result<u64> {

@@ -498,8 +498,8 @@ fn a_folder_that_was_removed_after_a_crash_is_reported() {
 }
 
 #[test]
-fn on_a_real_disk_the_journal_takes_no_more_logs_than_can_stay_open() {
-    let root = tempfile::tempdir().unwrap();
+fn where_syncfs_is_not_reliable_the_journal_takes_no_more_logs_than_can_stay_open() {
+    let root = tempfile::tempdir_in("/dev/shm").unwrap();
     let disk = Arc::new(RealDisk::open(root.path(), &Budget::new(16, 16)).unwrap());
     let journal = Arc::new(Journal::new(disk.clone()));
     journal.set_size_bytes(LARGE);
@@ -519,8 +519,40 @@ fn on_a_real_disk_the_journal_takes_no_more_logs_than_can_stay_open() {
         logs.push(log);
     }
     assert_eq!(taken, 14);
+    assert!(disk.open_files_exceeded() >= 6);
     logs[0].sync_everything().unwrap();
     assert!(logs[19].begin_journal_flush(u32::MAX).is_some());
+}
+
+#[test]
+fn where_syncfs_reports_errors_the_journal_takes_more_logs_than_can_stay_open() {
+    let root = tempfile::tempdir().unwrap();
+    let budget = Budget::new(16, 16);
+    let disk = Arc::new(RealDisk::open(root.path(), &budget).unwrap());
+    let permits: Option<Vec<_>> = (0..20).map(|_| disk.permit_unsynced()).collect();
+    if permits.is_none() {
+        ottla_testkit::needs::not_checked("syncfs reports no write errors here");
+        return;
+    }
+    drop(permits);
+    let journal = Arc::new(Journal::new(disk.clone()));
+    journal.set_size_bytes(1 << 20);
+    let create = |index| {
+        let (id, config) = (TopicId(Uuid::from_u128(7)), LogConfig::default());
+        let mut log = Log::create(disk.clone(), &folder(index), id, config).unwrap();
+        log.use_journal(Arc::clone(&journal));
+        log
+    };
+    let mut logs: Vec<Log> = (0..40).map(create).collect();
+    for index in (0..40).chain(0..40) {
+        append(&mut logs[index], b"x").unwrap();
+        let mut work = logs[index].begin_journal_flush(u32::MAX).unwrap();
+        FlushWork::commit(&journal, &mut [&mut work]).unwrap();
+        assert!(work.is_journaled());
+        logs[index].finish_flush(work, Ok(()));
+    }
+    assert!(budget.open_files() <= 16 && disk.open_files_exceeded() > 0);
+    journal.close().unwrap();
 }
 
 /// All files of the partitions, with their bytes.

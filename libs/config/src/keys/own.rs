@@ -220,7 +220,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "ottla.max.open.files",
         "0",
-        "Maximum number of open segment files; 0 derives it from the process's file descriptor \
+        "Maximum number of open segment files; 0 means half of the process's file descriptor \
          limit.",
     )
     .at_least(0)

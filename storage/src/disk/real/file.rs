@@ -3,8 +3,9 @@
 //!
 //! Invariants:
 //!
-//! - A descriptor is closed only while it is unused and has no unsynced writes, so a write-back
-//!   error cannot be lost between a close and the next open.
+//! - A descriptor is closed only while it is unused. If it has unsynced writes, they are synced
+//!   first, or the next sync of the file depends on a later `syncfs` (`real/syncfs.rs`). So a
+//!   write-back error cannot be lost between a close and the next open.
 //! - After a failed sync or write-back, every later or concurrent sync of the file fails too,
 //!   because the kernel reports an error only once per descriptor.
 //! - Lock order: `maps`, then the disk's registry, then `path` and `open`, then `sync_lock`.
@@ -53,6 +54,9 @@ pub(super) struct RealFile {
     /// is on disk.
     synced: AtomicBool,
     sync_failed: AtomicBool,
+    /// The number of the `syncfs` that covers the writes of closed descriptors, or 0. It is set
+    /// while `open` is locked.
+    awaited_syncfs: AtomicU64,
     /// Held during a system call that can report a write error.
     sync_lock: Mutex<()>,
     last_used: AtomicU64,
@@ -116,6 +120,11 @@ impl OpenFile {
         Ok(u64::try_from(stat.st_size).unwrap_or(0))
     }
 
+    /// Whether a `syncfs` of the root reaches this file.
+    fn is_on_device_of(&self, shared: &Shared) -> bool {
+        rustix::fs::fstat(&self.descriptor).is_ok_and(|stat| stat.st_dev == shared.device)
+    }
+
     fn to_write(&self) -> io::Result<&OwnedFd> {
         if self.writable {
             Ok(&self.descriptor)
@@ -134,6 +143,7 @@ impl RealFile {
             removed: AtomicBool::new(false),
             synced: AtomicBool::new(false),
             sync_failed: AtomicBool::new(false),
+            awaited_syncfs: AtomicU64::new(0),
             sync_lock: Mutex::new(()),
             last_used: AtomicU64::new(shared.budget.files.now()),
             open: Mutex::default(),
@@ -188,7 +198,7 @@ impl RealFile {
         })
     }
 
-    /// Whether the file is closed and was synced before that, so that no written data can be lost.
+    /// Whether the file is closed, and needs no sync except the `syncfs` that it may await.
     fn is_closed_and_synced(&self) -> bool {
         self.synced.load(Relaxed) && !self.sync_failed.load(Relaxed) && self.open.lock().is_none()
     }
@@ -284,6 +294,34 @@ impl RealFile {
         })
     }
 
+    fn wait_for_write_back(&self, file: &OpenFile, range: Range<u64>) -> io::Result<()> {
+        self.begin_write_back(file, range.clone())?;
+        self.check_writes(|| mmap::wait_for_write_back(file.descriptor.as_fd(), range))
+    }
+
+    /// Syncs open files with one `syncfs`. A file that it does not reach, or whose descriptor
+    /// reports an error, stays unsynced.
+    pub(super) fn sync_together(files: &[Arc<RealFile>], shared: &Shared) {
+        let mut begun = Vec::new();
+        for file in files.iter().filter(|file| !file.sync_failed.load(Relaxed)) {
+            // The clone prevents an eviction while the flag is clear and the sync is unfinished.
+            let open = file.open.lock().clone();
+            if let Some(open) = open.filter(|open| open.is_on_device_of(shared)) {
+                open.dirty.store(false, Relaxed);
+                begun.push((file, open));
+            }
+        }
+        let is_synced = !begun.is_empty() && shared.syncfs.run(&shared.root).is_ok();
+        for (file, open) in begun {
+            let beyond_end = WHOLE_FILE_BYTES..WHOLE_FILE_BYTES + 1;
+            if is_synced && file.wait_for_write_back(&open, beyond_end).is_ok() {
+                file.set_synced();
+            } else {
+                open.dirty.store(true, Relaxed);
+            }
+        }
+    }
+
     /// Closes the descriptor if it is clean and unused since the budget's logical time `since`.
     /// Returns true if it was closed.
     pub(super) fn close_if_idle(&self, since: u64) -> bool {
@@ -302,7 +340,8 @@ impl Evict for RealFile {
     }
 
     fn prepare(&self) {
-        if let Some(open) = self.open.try_lock()
+        if self.shared.syncfs.next_number().is_none()
+            && let Some(open) = self.open.try_lock()
             && let Some(file) = &*open
             && file.dirty.load(Relaxed)
         {
@@ -319,9 +358,15 @@ impl Evict for RealFile {
         if Arc::strong_count(file) > 1 || self.removed.load(Relaxed) {
             return false;
         }
-        // A failed sync is remembered and reported by the next one.
-        if file.dirty.load(Relaxed) && self.sync(file).is_err() {
-            return false;
+        if file.dirty.load(Relaxed) {
+            let number = self.shared.syncfs.next_number();
+            match number.filter(|_| file.is_on_device_of(&self.shared)) {
+                Some(number) => self.awaited_syncfs.store(number, Relaxed),
+                // A failed sync is remembered and reported by the next one.
+                None if self.sync(file).is_err() => return false,
+                None => {}
+            }
+            self.shared.exceeded.fetch_add(1, Relaxed);
         }
         *open = None;
         true
@@ -413,15 +458,17 @@ impl DiskFile for RealFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        if self.is_closed_and_synced() {
-            return Ok(());
+        if !self.is_closed_and_synced() {
+            match self.opened() {
+                Ok(file) => self.sync(&file)?,
+                // The file was removed and its descriptor is closed, so no data is left to sync.
+                Err(_) if self.removed.load(Relaxed) => return Ok(()),
+                Err(error) => return Err(error),
+            }
         }
-        match self.opened() {
-            Ok(file) => self.sync(&file),
-            // The file was removed and its descriptor is closed, so there is no data left to sync.
-            Err(_) if self.removed.load(Relaxed) => Ok(()),
-            Err(error) => Err(error),
-        }
+        // This comes last, because the descriptor may have been closed just before the check above.
+        let number = self.awaited_syncfs.load(Relaxed);
+        self.shared.syncfs.run_through(number, &self.shared.root)
     }
 
     fn start_write_back(&self, range: Range<u64>) -> io::Result<()> {
@@ -430,9 +477,10 @@ impl DiskFile for RealFile {
     }
 
     fn finish_write_back(&self, range: Range<u64>) -> io::Result<()> {
-        let file = self.opened()?;
-        self.begin_write_back(&file, range.clone())?;
-        self.check_writes(|| mmap::wait_for_write_back(file.descriptor.as_fd(), range))
+        if !self.is_closed_and_synced() {
+            self.wait_for_write_back(&*self.opened()?, range)?;
+        }
+        self.shared.syncfs.check(self.awaited_syncfs.load(Relaxed))
     }
 
     fn forget_clean(&self) -> io::Result<()> {
