@@ -4,8 +4,8 @@
 //! Invariants:
 //!
 //! - A descriptor is closed only while it is unused. If it has unsynced writes, they are synced
-//!   first, or the next sync of the file depends on a later `syncfs` (`real/syncfs.rs`). So a
-//!   write-back error cannot be lost between a close and the next open.
+//!   first, or the next sync of the file depends on a later `syncfs` (`disk/real/syncfs.rs`).
+//!   So a write-back error cannot be lost between a close and the next open.
 //! - After a failed sync or write-back, every later or concurrent sync of the file fails too,
 //!   because the kernel reports an error only once per descriptor.
 //! - Lock order: `maps`, then the disk's registry, then `path` and `open`, then `sync_lock`.
