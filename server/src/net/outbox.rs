@@ -2,6 +2,8 @@
 //! with `sendmsg`, and file ranges in the page cache with `sendfile`. A range that is not in the
 //! page cache is first read on an I/O thread in bounded chunks, so that no network worker blocks on
 //! a disk. With TLS, both kinds go through `tls.rs` instead.
+//!
+//! Other connections wait while this one sends, so one call sends only a bounded number of bytes.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -18,8 +20,10 @@ use tokio::task::JoinHandle;
 
 use super::tls::Tls;
 
-/// The maximum number of bytes sent before yielding to other connections.
-const BYTES_PER_TURN: usize = 4 * 1024 * 1024;
+/// The number of bytes after which a connection yields to others. No system call sends more.
+const BYTES_PER_TURN: usize = 1024 * 1024;
+/// Encryption makes a byte several times as expensive.
+const TLS_BYTES_PER_TURN: usize = BYTES_PER_TURN / 4;
 /// The chunk size for reading a range that is not in the page cache.
 const COLD_PART_BYTES: u32 = 512 * 1024;
 /// The maximum number of memory slices in one `sendmsg` call.
@@ -27,7 +31,11 @@ const SLICES_MAX: usize = 64;
 
 enum Part {
     Memory(Bytes),
-    File { range: FileRange, resident: bool },
+    File {
+        range: FileRange,
+        /// The length of the range's start that a probe has found in the page cache.
+        resident_bytes: usize,
+    },
 }
 
 /// Why sending stopped.
@@ -69,7 +77,7 @@ impl Outbox {
                 Piece::Bytes(bytes) | Piece::Body(RecordData::Bytes(bytes)) => Part::Memory(bytes),
                 Piece::Body(RecordData::File(range)) => Part::File {
                     range,
-                    resident: false,
+                    resident_bytes: 0,
                 },
             });
         }
@@ -91,32 +99,30 @@ impl Outbox {
         socket: &TcpStream,
         mut tls: Option<&mut Tls>,
     ) -> io::Result<Sent> {
+        let turn_max = bytes_per_turn(tls.is_some());
         let mut turn = 0;
         loop {
             if self.cold.is_some() {
                 return flush(socket, tls, Sent::Cold);
             }
-            if turn >= BYTES_PER_TURN {
+            if turn >= turn_max && !self.parts.is_empty() {
                 return Ok(Sent::Turn);
             }
             let sent = match self.parts.front_mut() {
                 None => return flush(socket, tls, Sent::All),
-                Some(Part::Memory(_)) => self.send_memory(socket, tls.as_deref_mut()),
-                Some(Part::File { range, resident }) => {
-                    *resident = *resident || range.is_resident();
-                    if range.fd().is_none() || !*resident {
-                        self.read_cold_part();
-                        continue;
-                    }
-                    match &mut tls {
-                        Some(tls) => tls.send_file(socket, range),
-                        None => send_file(socket, range),
-                    }
-                }
+                Some(Part::Memory(_)) => self.send_memory(socket, tls.as_deref_mut()).map(Some),
+                Some(Part::File {
+                    range,
+                    resident_bytes,
+                }) => match &mut tls {
+                    Some(tls) => tls.send_file(socket, range),
+                    None => send_file(socket, range, resident_bytes),
+                },
             };
             match sent {
-                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(bytes) => {
+                Ok(None) => self.read_cold_part(),
+                Ok(Some(0)) => return Err(io::ErrorKind::WriteZero.into()),
+                Ok(Some(bytes)) => {
                     turn += bytes;
                     self.advance(bytes);
                 }
@@ -134,11 +140,14 @@ impl Outbox {
     fn send_memory(&self, socket: &TcpStream, tls: Option<&mut Tls>) -> io::Result<usize> {
         let mut slices = [IoSlice::new(&[]); SLICES_MAX];
         let mut count = 0;
+        let mut left = BYTES_PER_TURN;
         let mut flags = SendFlags::empty();
         for part in &self.parts {
             match part {
-                Part::Memory(bytes) if count < SLICES_MAX => {
-                    slices[count] = IoSlice::new(bytes);
+                Part::Memory(bytes) if count < SLICES_MAX && left > 0 => {
+                    let len = bytes.len().min(left);
+                    slices[count] = IoSlice::new(&bytes[..len]);
+                    left -= len;
                     count += 1;
                 }
                 Part::Memory(_) => break,
@@ -227,11 +236,24 @@ impl Part {
     fn advance(&mut self, bytes: usize) {
         match self {
             Part::Memory(memory) => memory.advance(bytes),
-            Part::File { range, .. } => {
+            Part::File {
+                range,
+                resident_bytes,
+            } => {
+                *resident_bytes = resident_bytes.saturating_sub(bytes);
                 range.position += bytes as u64;
                 range.len_bytes -= bytes as u32;
             }
         }
+    }
+}
+
+/// Returns the number of bytes after which a connection yields to others.
+pub(super) fn bytes_per_turn(is_encrypted: bool) -> usize {
+    if is_encrypted {
+        TLS_BYTES_PER_TURN
+    } else {
+        BYTES_PER_TURN
     }
 }
 
@@ -244,18 +266,34 @@ fn flush(socket: &TcpStream, tls: Option<&mut Tls>, then: Sent) -> io::Result<Se
     }
 }
 
-fn send_file(socket: &TcpStream, range: &FileRange) -> io::Result<usize> {
+/// Sends the start of `range`, or returns `None` if it must be read on an I/O thread. Only the next
+/// bytes are probed, because a slow reader's later ones may be evicted before their turn.
+fn send_file(
+    socket: &TcpStream,
+    range: &FileRange,
+    resident_bytes: &mut usize,
+) -> io::Result<Option<usize>> {
     let Some(file) = range.fd() else {
-        return Err(io::ErrorKind::Unsupported.into());
+        return Ok(None);
     };
     let mut position = range.position;
-    let count = (range.len_bytes as usize).min(BYTES_PER_TURN);
-    socket.try_io(Interest::WRITABLE, || {
+    if *resident_bytes == 0 {
+        let count = (range.len_bytes as usize).min(BYTES_PER_TURN);
+        if !range.file.is_resident(position..position + count as u64) {
+            return Ok(None);
+        }
+        *resident_bytes = count;
+    }
+    let send = || {
         Ok(rustix::fs::sendfile(
             socket,
             file,
             Some(&mut position),
-            count,
+            *resident_bytes,
         )?)
-    })
+    };
+    socket.try_io(Interest::WRITABLE, send).map(Some)
 }
+
+#[cfg(test)]
+mod tests;

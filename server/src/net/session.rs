@@ -19,9 +19,10 @@ use tokio::io::{AsyncReadExt, Interest};
 use tokio::net::TcpStream;
 use tokio::net::tcp::ReadHalf;
 use tokio::sync::{Notify, watch};
+use tokio::task::coop::unconstrained;
 use tokio::time::Sleep;
 
-use super::outbox::{Outbox, Sent};
+use super::outbox::{Outbox, Sent, bytes_per_turn};
 use super::tls::{Tls, certified, handshake};
 use ottla_broker::broker::Broker;
 use ottla_broker::connection::{Connection, OUTPUT_BYTES_MAX};
@@ -118,7 +119,7 @@ struct Session {
 }
 
 enum Event {
-    Received,
+    Received(usize),
     Ended,
     Writable,
     Signal,
@@ -140,14 +141,21 @@ impl Session {
         socket: &mut TcpStream,
         tls: &mut Option<Box<Tls>>,
         notify: &Notify,
-        mut shutdown: watch::Receiver<bool>,
+        shutdown: watch::Receiver<bool>,
     ) -> CloseReason {
         let (mut reader, writer) = socket.split();
         let writer: &TcpStream = writer.as_ref();
         let mut sleep = pin!(tokio::time::sleep(FAR));
-        let mut stop = pin!(async { drop(shutdown.wait_for(|stop| *stop).await) });
+        let mut stop = pin!(stopped(shutdown));
+        let turn_bytes = bytes_per_turn(tls.is_some()) as u64;
+        let mut turn_end = turn_bytes;
+        let mut received_bytes = 0;
+        let mut has_received = false;
         loop {
             let now = self.broker.clock.now();
+            if std::mem::take(&mut has_received) {
+                self.connection.note_received(now);
+            }
             let again = self.process(now);
             let Ok(sent) = self.send(writer, tls.as_deref_mut(), now) else {
                 return CloseReason::Network;
@@ -155,7 +163,11 @@ impl Session {
             if let Some(reason) = self.finished(now, sent) {
                 return reason;
             }
-            if again || sent == Sent::Turn {
+            // A fast client always has its next request ready, and tokio alone would let it make
+            // 128 reads, of any size, before other connections get the thread.
+            let moved_bytes = received_bytes + self.outbox.sent_bytes();
+            if again || sent == Sent::Turn || moved_bytes >= turn_end {
+                turn_end = moved_bytes + turn_bytes;
                 tokio::task::yield_now().await;
                 continue;
             }
@@ -170,7 +182,7 @@ impl Session {
                 () = notify.notified() => Event::Signal,
                 read = receive(&mut reader, tls, &mut self.connection), if reads => match read {
                     Ok(0) => Event::Ended,
-                    Ok(_) => Event::Received,
+                    Ok(bytes) => Event::Received(bytes),
                     Err(_) => Event::Failed,
                 },
                 end = client_ended(writer), if self.connection.is_full() => Event::Ended.if_ok(end),
@@ -182,7 +194,10 @@ impl Session {
                 () = stop.as_mut(), if !draining => Event::Shutdown,
             };
             match event {
-                Event::Received => self.connection.note_received(self.broker.clock.now()),
+                Event::Received(bytes) => {
+                    received_bytes += bytes as u64;
+                    has_received = true;
+                }
                 Event::Ended => return CloseReason::ClientClosed,
                 Event::Failed => return CloseReason::Network,
                 Event::Shutdown => self.drain_until = Some(self.broker.clock.now() + DRAIN_MAX),
@@ -238,6 +253,22 @@ impl Session {
         let all = [connection, buffers, self.drain_until];
         all.into_iter().flatten().min().unwrap_or(now + FAR)
     }
+}
+
+/// Completes when the broker shuts down. Polling the channel takes a lock that connections share,
+/// so it is polled once to register the task, and then only when it has changed.
+async fn stopped(mut shutdown: watch::Receiver<bool>) {
+    let seen = shutdown.clone();
+    let mut stop = pin!(unconstrained(shutdown.wait_for(|stop| *stop)));
+    let mut is_registered = false;
+    poll_fn(|cx| {
+        if is_registered && matches!(seen.has_changed(), Ok(false)) {
+            return Poll::Pending;
+        }
+        is_registered = true;
+        stop.as_mut().poll(cx).map(drop)
+    })
+    .await;
 }
 
 /// Resets the timer only if it would fire too late. Resetting it for every request would cost more

@@ -2,7 +2,7 @@
 //!
 //! On its own, rustls would read only 4 KiB per system call, and a larger buffer per connection
 //! would make idle connections expensive. Sockets and files are therefore read into one buffer per
-//! thread.
+//! thread. File data is read into it once, and rustls copies it into the record that it encrypts.
 
 use std::cell::RefCell;
 use std::io::{self, BufRead as _, IoSlice, Write};
@@ -33,6 +33,9 @@ const LINGER_MAX: Duration = Duration::from_secs(1);
 const PIECE_BYTES: usize = 128 << 10;
 /// Large enough for a whole TLS record.
 const READ_BYTES_MIN: usize = 17 << 10;
+/// The most plaintext in a TLS record, and the most that encryption adds to it.
+const RECORD_BYTES: usize = 16 << 10;
+const RECORD_OVERHEAD_BYTES_MAX: usize = 32;
 
 thread_local! {
     static PIECE: RefCell<Vec<u8>> = RefCell::new(vec![0; PIECE_BYTES]);
@@ -82,7 +85,8 @@ pub(super) struct Tls {
     /// Ciphertext that was read from the socket but not decrypted, because the plaintext buffer was
     /// full.
     unread: Bytes,
-    /// The bytes encrypted since the output was last flushed completely.
+    /// An upper bound of the ciphertext since the output was last flushed completely. While it is
+    /// below one piece, rustls accepts another whole piece, so no file data is read twice.
     queued_bytes: usize,
 }
 
@@ -165,22 +169,37 @@ impl Tls {
         self.make_room(socket)?;
         let mut taken = self.records.writer().write_vectored(slices)?;
         if taken == 0 {
-            // The headers of many small records have filled the buffer.
+            // Messages of rustls itself, such as key updates, have filled the buffer.
             self.flush(socket)?;
             taken = self.records.writer().write_vectored(slices)?;
         }
-        self.queued_bytes += taken;
+        self.queued_bytes += taken + (taken / RECORD_BYTES + 1) * RECORD_OVERHEAD_BYTES_MAX;
         Ok(taken)
     }
 
-    /// Like `send`, for a file range that is in the page cache.
-    pub(super) fn send_file(&mut self, socket: &TcpStream, range: &FileRange) -> io::Result<usize> {
+    /// Like `send`, for a file range. Returns `None` if its start is not in the page cache.
+    pub(super) fn send_file(
+        &mut self,
+        socket: &TcpStream,
+        range: &FileRange,
+    ) -> io::Result<Option<usize>> {
         self.make_room(socket)?;
-        let file = range.fd().ok_or(io::ErrorKind::Unsupported)?;
+        let FileRange {
+            file,
+            position,
+            len_bytes,
+        } = range;
         PIECE.with_borrow_mut(|piece| {
-            let piece = &mut piece[..PIECE_BYTES.min(range.len_bytes as usize)];
-            let read = rustix::io::pread(file, &mut *piece, range.position)?;
-            self.send(socket, &[IoSlice::new(&piece[..read])])
+            let piece = &mut piece[..PIECE_BYTES.min(*len_bytes as usize)];
+            let read = match file.read_at_if_resident(*position, piece)? {
+                Some(read) if read > 0 => read,
+                // Some file systems and kernels cannot read only what is cached.
+                _ if file.is_resident(*position..position + piece.len() as u64) => {
+                    file.read_at(*position, piece)?
+                }
+                _ => return Ok(None),
+            };
+            self.send(socket, &[IoSlice::new(&piece[..read])]).map(Some)
         })
     }
 
