@@ -65,8 +65,20 @@ pub struct TaskContext {
 
 pub const TASKS: &[TaskSpec<TaskContext>] = &[
     TaskSpec {
+        name: "journal",
+        duty: "Makes small flushes durable together, in the journal of each log directory.",
+        kind: Kind::Core,
+        build: |it| it.per_dir(|dir| it.broker.replicas.journal_task(dir)),
+    },
+    TaskSpec {
+        name: "flush-large",
+        duty: "Syncs large flushes side by side, on threads that each directory starts on demand.",
+        kind: Kind::Core,
+        build: |it| it.per_dir(|dir| it.broker.replicas.large_flush_task(dir)),
+    },
+    TaskSpec {
         name: "flush",
-        duty: "Syncs logs and journals. Each log directory has its own threads.",
+        duty: "Runs the other syncs, checkpoints and deletions. Each directory has its threads.",
         kind: Kind::Core,
         build: flushers,
     },

@@ -3,10 +3,12 @@
 //! A partition is in the queue at most once. Appends that arrive during one of its syncs share the
 //! next sync, so the number of syncs depends on the speed of the disk and not on the number of
 //! requests. Small flushes of all partitions of a directory share one sync of its journal
-//! (`flusher/journal.rs`). Other flushes run in one round per thread: the thread starts the
-//! write-back of all of them before it waits for the first, and notifies each partition as soon as
-//! its sync ends. The queue also carries other work that may block on the disk, such as the removal
-//! of deleted logs.
+//! (`flusher/journal.rs`), which has its own thread. Large flushes sync their own segments side by
+//! side (`flusher/pool.rs`). The remaining threads run the small flushes that the journal cannot
+//! take, and other work that may block on the disk, such as the removal of deleted logs.
+//!
+//! A thread that has several flushes (a round) starts the write-back of all of them before it waits
+//! for the first, and notifies each partition as soon as its sync ends.
 //!
 //! Each log directory has its own queue and threads, so a slow or stalled disk does not delay the
 //! partitions of other disks. With several directories, a last queue carries work that belongs to
@@ -15,16 +17,19 @@
 //! Early write-back has a separate queue and thread for each directory. It waits for the disk in
 //! order to know which data is clean, and no sync may wait behind it.
 //!
-//! The queues own no threads: [`FlushTask`] and [`WriteBackTask`] work on them.
+//! The queues own no threads: [`JournalTask`], [`LargeFlushTask`], [`FlushTask`] and
+//! [`WriteBackTask`] work on them.
 
 mod journal;
+mod pool;
 mod queue;
+mod round;
 mod submission;
 mod task;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use ottla_metrics::Metrics;
@@ -38,9 +43,12 @@ use crate::partition::{Flush, Partition, PartitionWriteBack, Replicated};
 use crate::sync::Mutex;
 use crate::task::Notifier;
 use journal::Due;
+pub use pool::LargeFlushTask;
+pub use queue::Lane;
 use queue::Queue;
+pub use round::Round;
 pub use submission::Submission;
-pub use task::{FlushTask, WriteBackTask};
+pub use task::{FlushTask, JournalTask, WriteBackTask};
 
 /// The minimum interval between warnings about a lack of file descriptors or disk space.
 const WARN_EVERY: Duration = Duration::from_secs(10);
@@ -49,6 +57,8 @@ const WARN_EVERY: Duration = Duration::from_secs(10);
 pub enum Job {
     /// A sync of the partition's own files.
     Flush(Arc<Partition>),
+    /// Like `Flush`, for so much data that small flushes should not wait for it.
+    LargeFlush(Arc<Partition>),
     /// The flushes that are due in a directory with a journal.
     Commit(Arc<LogDir>),
     /// A flush that was started for the journal but not accepted by it, and needs its own sync.
@@ -77,10 +87,27 @@ struct DirQueue {
     /// The number of running flushes that sync their own files instead of the journal.
     own_syncs: AtomicUsize,
     write_backs: Mutex<VecDeque<(Arc<Partition>, PartitionWriteBack)>>,
-    notifier: Arc<Notifier>,
+    /// One notifier for each [`Lane`].
+    notifiers: [Arc<Notifier>; 3],
     /// It is set once a task serves `write_backs`. Until then the caller does the work.
     has_write_back_task: AtomicBool,
     write_back_notifier: Arc<Notifier>,
+}
+
+impl DirQueue {
+    fn notifier(&self, lane: Lane) -> &Arc<Notifier> {
+        &self.notifiers[lane as usize]
+    }
+
+    /// Queues a job and wakes a thread for it. `awake` is the lane of this directory that the
+    /// calling thread polls next, for which no other thread needs to be woken.
+    fn push(&self, job: Job, awake: Option<Lane>) {
+        let lane = job.lane();
+        self.queue.lock().push(job);
+        if awake != Some(lane) {
+            self.notifier(lane).notify();
+        }
+    }
 }
 
 /// The jobs of all log directories.
@@ -89,8 +116,10 @@ pub struct FlushQueue {
     /// none.
     lines: Vec<Arc<DirQueue>>,
     dirs: LogDirs,
-    /// The number of threads that serve each log directory's queue.
+    /// The number of threads that serve [`Lane::General`] in each log directory.
     pub threads: usize,
+    /// A flush of more bytes is large. The simulator lowers it, because its batches are tiny.
+    pub small_bytes_max: AtomicU32,
     /// The time of the last warning about a lack of file descriptors or disk space.
     last_warning: Mutex<Option<Instant>>,
     clock: Arc<dyn Clock>,
@@ -114,6 +143,7 @@ impl FlushQueue {
             lines: (0..lines).map(|_| Arc::default()).collect(),
             dirs: dirs.clone(),
             threads,
+            small_bytes_max: AtomicU32::new(journal::SMALL_BYTES_MAX),
             last_warning: Mutex::new(None),
             clock,
             metrics,
@@ -159,9 +189,7 @@ impl FlushQueue {
     }
 
     pub fn push(&self, job: Job) {
-        let line = &self.lines[self.line_for(&job)];
-        line.queue.lock().push(job);
-        line.notifier.notify();
+        self.lines[self.line_for(&job)].push(job, None);
     }
 
     /// Queues the deletion of a folder that no log uses.
@@ -173,8 +201,9 @@ impl FlushQueue {
     /// Pushes a job to the front of its queue.
     pub fn push_first(&self, job: Job) {
         let line = &self.lines[self.line_for(&job)];
+        let lane = job.lane();
         line.queue.lock().push_first(job);
-        line.notifier.notify();
+        line.notifier(lane).notify();
     }
 
     /// Returns the number of the directory's queue.
@@ -192,6 +221,7 @@ impl FlushQueue {
         match job {
             _ if last == 0 => 0,
             Job::Flush(partition)
+            | Job::LargeFlush(partition)
             | Job::Sync(partition, _)
             | Job::Checkpoint(partition)
             | Job::IdleCheckpoint(partition) => self.line_of(&partition.log_dir()),
@@ -217,7 +247,7 @@ impl FlushQueue {
     pub fn arrange(&self, partition: &Arc<Partition>, due: FlushDue) {
         match due {
             FlushDue::No => {}
-            FlushDue::Now => self.push_due(Arc::clone(partition)),
+            FlushDue::Now => self.push_due(Arc::clone(partition), None),
             FlushDue::At(at) => {
                 let line = &self.lines[self.line_of(&partition.log_dir())];
                 let mut queue = line.queue.lock();
@@ -230,30 +260,24 @@ impl FlushQueue {
                     .is_some_and(|(next, _)| *next == key);
                 drop(queue);
                 if first {
-                    line.notifier.notify();
+                    line.notifier(Lane::General).notify();
                 }
             }
         }
     }
 
-    /// Queues the partitions whose flush timers have expired, in all directories.
+    /// Queues the flushes and commits whose timers have expired, in all directories.
     pub fn fire_timers(&self, now: Instant) {
         for line in 0..self.lines.len() {
-            self.fire_timers_of(line, now);
+            self.fire_partition_timers(line, now);
+            self.fire_commit_timer(line, now);
         }
     }
 
     /// Queues one directory's partitions whose flush timers have expired. Returns when the next
     /// timer expires.
-    pub fn fire_timers_of(&self, line: usize, now: Instant) -> Option<Instant> {
-        let next = [
-            self.fire_partition_timers(line, now),
-            self.fire_commit_timer(line, now),
-        ];
-        next.into_iter().flatten().min()
-    }
-
     fn fire_partition_timers(&self, line: usize, now: Instant) -> Option<Instant> {
+        let _submission = Submission::begin();
         loop {
             let partition = {
                 let mut queue = self.lines[line].queue.lock();
@@ -265,7 +289,7 @@ impl FlushQueue {
                 entry.remove()
             };
             if partition.on_flush_timer() {
-                self.push_due(partition);
+                self.push_due(partition, None);
             }
         }
     }
@@ -275,47 +299,14 @@ impl FlushQueue {
         (0..self.lines.len()).any(|line| self.run_one_of(line))
     }
 
-    /// Executes one job from a queue, blocking on the disk. Returns false if there was none. After
-    /// true, the caller must call it again, because no other thread is woken for the next flush.
+    /// Executes the oldest job of a queue, whatever its lane, blocking on the disk. Returns false
+    /// if there was none. A shutdown calls it after the threads have stopped.
     pub fn run_one_of(&self, line: usize) -> bool {
-        let queue = &self.lines[line].queue;
-        let round = queue.lock().take_round(self.threads);
-        let Some(is_checkpoint) = round.first().map(Job::is_checkpoint) else {
+        let Some(job) = self.lines[line].queue.lock().pop() else {
             return false;
         };
-        self.lines[line].pass_on_timer();
-        self.run_round(round, line);
-        if is_checkpoint {
-            queue.lock().checkpoints_running -= 1;
-        }
+        self.run(job);
         true
-    }
-
-    fn run_round(&self, round: Vec<Job>, line: usize) {
-        let begun: Vec<(Arc<Partition>, Flush)> = round
-            .into_iter()
-            .filter_map(|job| match job {
-                Job::Flush(partition) => {
-                    let flush = partition.begin_flush()?;
-                    Some((partition, flush))
-                }
-                Job::Sync(partition, flush) => Some((partition, *flush)),
-                other => {
-                    self.run(other);
-                    None
-                }
-            })
-            .collect();
-        if begun.len() > 1 {
-            begun.iter().for_each(|(_, flush)| flush.start());
-        }
-        let count = begun.len();
-        let own_syncs = &self.lines[line].own_syncs;
-        own_syncs.fetch_add(count, Ordering::Relaxed);
-        for (done, (partition, flush)) in (1..).zip(begun) {
-            self.flush(partition, flush, (done == count).then_some(line));
-            own_syncs.fetch_sub(1, Ordering::Relaxed);
-        }
     }
 
     /// Removes one job from the queues, for a scheduler that executes it itself.
@@ -338,13 +329,19 @@ impl FlushQueue {
         let begin_and_flush =
             |partition: Arc<Partition>, begin: fn(&Partition) -> Option<Flush>| {
                 if let Some(flush) = begin(&partition) {
-                    self.flush(partition, flush, None);
+                    self.flush(&partition, flush);
                 }
             };
         match job {
-            Job::Commit(dir) => self.commit(dir),
-            Job::Sync(partition, flush) => self.flush(partition, *flush, None),
-            Job::Flush(partition) => begin_and_flush(partition, Partition::begin_flush),
+            Job::Commit(dir) => {
+                if let Some(commit) = self.begin_commit(dir) {
+                    self.finish_commit(commit, None);
+                }
+            }
+            Job::Sync(partition, flush) => self.flush(&partition, *flush),
+            Job::Flush(partition) | Job::LargeFlush(partition) => {
+                begin_and_flush(partition, Partition::begin_flush)
+            }
             Job::Checkpoint(partition) => begin_and_flush(partition, Partition::begin_checkpoint),
             Job::IdleCheckpoint(partition) => {
                 begin_and_flush(partition, Partition::begin_idle_checkpoint)
@@ -390,8 +387,13 @@ impl FlushQueue {
         }
     }
 
-    /// Runs a flush and completes it. `returns_to` is the queue that this thread polls next.
-    fn flush(&self, partition: Arc<Partition>, flush: Flush, returns_to: Option<usize>) {
+    fn flush(&self, partition: &Arc<Partition>, flush: Flush) {
+        let due = self.sync(partition, flush);
+        self.after_sync(partition, due, None);
+    }
+
+    /// Runs a flush and completes it. Returns the partition's next flush.
+    fn sync(&self, partition: &Partition, flush: Flush) -> FlushDue {
         let began = self.clock.now();
         let result = flush.run();
         let took = self.clock.now().saturating_duration_since(began);
@@ -402,7 +404,7 @@ impl FlushQueue {
         let failure = result.as_ref().err().filter(|error| is_failure(error));
         self.metrics.flush(took, failure.is_none());
         if let Some(error) = failure {
-            self.failed(&partition, error);
+            self.failed(partition, error);
         }
         if let Some(error) = flush.checkpoint_error().filter(is_failure) {
             tracing::warn!(
@@ -410,18 +412,17 @@ impl FlushQueue {
                 "could not write the checkpoint of a log"
             );
         }
-        let due = partition.finish_flush(flush, result, self.clock.now());
-        let dir = partition.log_dir();
-        let line = self.line_of(&dir);
-        if due == FlushDue::Now && returns_to == Some(line) {
-            if let Some(again) = self.make_due(Arc::clone(&partition)) {
-                self.lines[line].queue.lock().push(again);
-            }
-        } else {
-            self.arrange(&partition, due);
+        partition.finish_flush(flush, result, self.clock.now())
+    }
+
+    /// Schedules the partition's next flush. `awake` is as in [`DirQueue::push`].
+    fn after_sync(&self, partition: &Arc<Partition>, due: FlushDue, awake: Option<Lane>) {
+        match due {
+            FlushDue::Now => self.push_due(Arc::clone(partition), awake),
+            due => self.arrange(partition, due),
         }
-        if !dir.uses_journal() {
-            self.write_zeros_ahead(&partition);
+        if !partition.log_dir().uses_journal() {
+            self.write_zeros_ahead(partition);
         }
     }
 
@@ -438,5 +439,7 @@ impl FlushQueue {
     }
 }
 
+#[cfg(test)]
+mod step_tests;
 #[cfg(test)]
 mod tests;

@@ -57,7 +57,17 @@ pub trait Executor {
         notifier.wait_until(deadline);
         true
     }
+
+    /// Runs `helper` on a new thread. A shutdown waits for it as for the task's own thread. Returns
+    /// false if no thread was started.
+    fn spawn(&self, _helper: Helper) -> bool {
+        false
+    }
 }
+
+/// The work of an additional thread of a task. It must return when its executor is stopping, and
+/// may wait only for the task's notifier.
+pub type Helper = Box<dyn FnOnce(&dyn Executor) + Send>;
 
 /// Wakes the tasks that work on a queue. Each notification wakes one waiting thread, and a
 /// notification that finds no waiting thread is kept.

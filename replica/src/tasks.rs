@@ -7,7 +7,7 @@ use crate::assignments::MetadataApplier;
 use crate::cleaner::CleanerTask;
 use crate::cold_reads::ColdReadTask;
 use crate::fetcher::FetcherParts;
-use crate::flusher::{FlushTask, WriteBackTask};
+use crate::flusher::{FlushTask, JournalTask, LargeFlushTask, WriteBackTask};
 use crate::housekeeper::{LogMaintenance, MaintenanceParts};
 use crate::log_dirs::{DiskProbeTask, DiskQueueTask, LogDir};
 use crate::manager::ReplicaManager;
@@ -44,6 +44,14 @@ impl ReplicaManager {
     /// Builds a task for one flush queue. `queue` must be less than `flush.lines()`.
     pub fn flush_task(&self, queue: usize) -> FlushTask {
         with_parts!(self => FlushTask { flush; queue: queue })
+    }
+
+    pub fn journal_task(&self, dir: &Arc<LogDir>) -> JournalTask {
+        with_parts!(self => JournalTask { flush; dir: Arc::clone(dir) })
+    }
+
+    pub fn large_flush_task(&self, dir: &LogDir) -> LargeFlushTask {
+        LargeFlushTask::new(Arc::clone(&self.flush), self.flush.line_of(dir))
     }
 
     /// From now on early write-back in `dir` waits for the returned task.

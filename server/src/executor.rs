@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use ottla_broker::tasks::{Kind, TaskSpec, Tasks};
 use ottla_replica::clock::{Clock as _, RealClock};
-use ottla_replica::task::{Executor, Notifier};
+use ottla_replica::task::{Executor, Helper, Notifier};
 
 /// The limit for each step of a shutdown: stopping the tasks, closing the stores, closing the logs.
 pub(crate) const STOP_MAX: Duration = Duration::from_secs(20);
@@ -31,6 +31,7 @@ const STOP_STEP: Duration = Duration::from_millis(2);
 pub struct TaskGroup {
     name: String,
     kind: Kind,
+    /// Each thread of the group, including the helpers of its tasks, holds a clone until it ends.
     is_stopping: Arc<AtomicBool>,
     threads: Vec<(JoinHandle<()>, Arc<Notifier>)>,
 }
@@ -92,6 +93,7 @@ impl TaskGroup {
         };
         let has_ended = wait_until(deadline, || {
             self.threads.iter().all(|(thread, _)| thread.is_finished())
+                && Arc::strong_count(&self.is_stopping) == 1
         });
         if !has_ended && !is_external {
             tracing::error!(
@@ -174,6 +176,19 @@ impl Executor for ThreadExecutor {
         }
         true
     }
+
+    fn spawn(&self, helper: Helper) -> bool {
+        let executor = self.clone();
+        let name = std::thread::current().name().unwrap_or("helper").to_owned();
+        let builder = std::thread::Builder::new()
+            .name(name)
+            .stack_size(STACK_BYTES);
+        let spawned = builder.spawn(move || helper(&executor));
+        if let Err(error) = &spawned {
+            tracing::debug!(%error, "could not start an additional thread");
+        }
+        spawned.is_ok()
+    }
 }
 
 /// Lowers the CPU priority of the calling thread.
@@ -236,6 +251,26 @@ mod tests {
     fn tasks_stop_although_the_deadline_has_passed() {
         let group = TaskGroup::start("idle", Kind::Core, many(2, || Idle)).unwrap();
         assert!(group.stop(RealClock.now()));
+    }
+
+    #[test]
+    fn a_stop_waits_for_the_helpers_of_a_task() {
+        let [started, released] = [(); 2].map(|()| Arc::new(Notifier::default()));
+        let end = RealClock.now() + IDLE;
+        let mut notifiers = Some((Arc::clone(&started), Arc::clone(&released)));
+        let task = ottla_replica::task::from_fn(None, move |executor| {
+            let (started, released) = notifiers.take()?;
+            assert!(executor.spawn(Box::new(move |_| {
+                started.notify();
+                released.wait_until(end);
+            })));
+            None
+        });
+        let tasks = ottla_broker::tasks::one(task);
+        let group = TaskGroup::start("pool", Kind::Core, tasks).unwrap();
+        started.wait_until(end);
+        assert!(!group.stop(RealClock.now()), "the helper is still blocked");
+        released.notify();
     }
 
     /// The test catches these planted defects: simultaneous notifications that count as one, a

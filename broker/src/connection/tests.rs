@@ -23,6 +23,7 @@ use crate::handlers::testing::TestBroker;
 mod clients;
 mod coalescer;
 mod cold;
+mod commits;
 mod dirty;
 mod in_flight;
 mod opening;

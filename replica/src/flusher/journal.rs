@@ -1,8 +1,9 @@
 //! Group commit across all partitions of a log directory, through its journal.
 //!
 //! Partitions whose flush is due collect in a list. One job per directory takes the list, commits
-//! the small flushes with a single sync, and queues the others as separate flushes. Partitions that
-//! become due in the meantime wait for the job's next run and wake no thread.
+//! what the journal accepts with a single sync, and queues the rest as separate flushes. Partitions
+//! that become due in the meantime wait for the job's next run and wake no thread. A flush that is
+//! known to be too large for the journal does not enter the list, and so waits for no commit.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,24 +13,61 @@ use std::time::{Duration, Instant};
 use ottla_storage::disk::is_out_of_descriptors;
 use ottla_storage::journal::COMMIT_BYTES_MAX;
 
-use super::{DirQueue, FlushQueue, Job};
+use super::round::Begun;
+use super::{DirQueue, FlushQueue, Job, Lane, Submission, submission};
 use crate::log_dirs::LogDir;
 use crate::partition::{Flush, Partition};
 
 /// Up to this many partitions can sync in parallel in about the time of one. The count includes
 /// partitions that are waiting for a commit and those being synced.
 const FEW: usize = 4;
-/// A larger flush syncs its own segment instead of the journal, so that bulk data is written only
-/// once.
-const BYTES_MAX_OF_FEW: u32 = 16 << 10;
-const BYTES_MAX_OF_MANY: u32 = 256 << 10;
+/// While few partitions are busy, a larger flush syncs its own segment instead of the journal, so
+/// that bulk data is written only once.
+pub(super) const SMALL_BYTES_MAX: u32 = 16 << 10;
+/// While many partitions are busy, the journal takes flushes that are this many times larger.
+const FACTOR_OF_MANY: u32 = 16;
 
-type Begun = Vec<(Arc<Partition>, Flush)>;
+/// A partition that asks for a commit.
+pub(super) struct DueFlush {
+    partition: Arc<Partition>,
+    /// Whether the journal takes the flush only while many partitions are busy.
+    is_large: bool,
+}
+
+#[derive(Default)]
+struct Waiting {
+    small: VecDeque<Arc<Partition>>,
+    large: VecDeque<Arc<Partition>>,
+}
+
+impl Waiting {
+    fn push(&mut self, flush: DueFlush) {
+        if flush.is_large {
+            self.large.push_back(flush.partition)
+        } else {
+            self.small.push_back(flush.partition)
+        }
+    }
+
+    fn count(&self) -> usize {
+        self.small.len() + self.large.len()
+    }
+
+    /// Takes the next partition for a commit that has `bytes` so far. Small flushes fill the first
+    /// half and large ones the second, so that neither kind waits for a backlog of the other.
+    fn pop(&mut self, bytes: u64) -> Option<Arc<Partition>> {
+        if bytes < COMMIT_BYTES_MAX / 2 {
+            self.small.pop_front().or_else(|| self.large.pop_front())
+        } else {
+            self.large.pop_front().or_else(|| self.small.pop_front())
+        }
+    }
+}
 
 /// The partitions that wait for a directory's next commit.
 #[derive(Default)]
 pub(super) struct Due {
-    partitions: VecDeque<Arc<Partition>>,
+    waiting: Waiting,
     /// Whether a [`Job::Commit`] is queued, running, or waiting in `postponed`.
     has_job: bool,
     /// `ottla.journal.interval.ms`. `not_before` is the time of the last commit plus this interval.
@@ -38,23 +76,43 @@ pub(super) struct Due {
     postponed: Option<Arc<LogDir>>,
 }
 
+/// A commit whose flushes have begun.
+pub(super) struct Commit {
+    dir: Arc<LogDir>,
+    begun: Begun,
+    /// The partitions for which the commit had no room.
+    rest: Waiting,
+}
+
 impl DirQueue {
-    /// Adds partitions to the directory's next commit.
-    pub(super) fn submit(&self, dir: Arc<LogDir>, new: impl IntoIterator<Item = Arc<Partition>>) {
-        let mut due = self.due.lock();
-        due.partitions.extend(new);
-        if !std::mem::replace(&mut due.has_job, true) {
-            drop(due);
-            self.queue.lock().push(Job::Commit(dir));
-            self.notifier.notify();
-        }
+    /// Adds a partition to the next commit, without starting one.
+    pub(super) fn enlist(&self, flush: DueFlush) {
+        self.due.lock().waiting.push(flush);
     }
 
-    /// Wakes another thread if a commit is postponed. A thread calls this before it starts a job,
-    /// because it may be the only one that knows the commit's timer.
-    pub(super) fn pass_on_timer(&self) {
-        if self.due.lock().postponed.is_some() {
-            self.notifier.notify();
+    /// Adds partitions to the next commit, and starts it unless one is running or nothing waits.
+    /// `awake` is as in [`DirQueue::push`].
+    pub(super) fn submit(&self, dir: Arc<LogDir>, flushes: Vec<DueFlush>, awake: Option<Lane>) {
+        let mut busy = flushes.len() + self.own_syncs.load(Ordering::Relaxed);
+        if flushes.iter().any(|flush| flush.is_large) {
+            busy += self.queue.lock().large_flushes().waiting;
+        }
+        let mut due = self.due.lock();
+        // A commit that started now would only pass the large flushes on.
+        let are_few = !due.has_job && busy + due.waiting.count() <= FEW;
+        let mut own = Vec::new();
+        for flush in flushes {
+            if flush.is_large && are_few {
+                own.push(Job::LargeFlush(flush.partition));
+            } else {
+                due.waiting.push(flush);
+            }
+        }
+        let starts = !due.has_job && due.waiting.count() > 0;
+        due.has_job |= starts;
+        drop(due);
+        for job in starts.then_some(Job::Commit(dir)).into_iter().chain(own) {
+            self.push(job, awake);
         }
     }
 }
@@ -68,7 +126,7 @@ impl FlushQueue {
     }
 
     /// Queues a directory's postponed commit if it is due. Otherwise returns the time at which it
-    /// will be.
+    /// will be. The caller must poll the lane of the journal next.
     pub(super) fn fire_commit_timer(&self, line: usize, now: Instant) -> Option<Instant> {
         let mut due = self.lines[line].due.lock();
         let at = due.not_before.filter(|_| due.postponed.is_some())?;
@@ -77,76 +135,97 @@ impl FlushQueue {
         }
         let dir = due.postponed.take()?;
         drop(due);
-        self.push(Job::Commit(dir));
+        self.lines[line].push(Job::Commit(dir), Some(Lane::Journal));
         None
     }
 
     /// Takes the partitions for a journal commit that starts now. If `ottla.journal.interval.ms`
     /// has not passed since the last commit, sets a timer and returns `None`.
-    fn take_due(&self, line: &DirQueue, dir: &Arc<LogDir>) -> Option<VecDeque<Arc<Partition>>> {
+    fn take_due(&self, line: &DirQueue, dir: &Arc<LogDir>) -> Option<Waiting> {
         let (mut due, now) = (line.due.lock(), self.clock.now());
         if due.not_before.is_some_and(|at| at > now) {
             due.postponed = Some(Arc::clone(dir));
-            drop(due);
-            line.notifier.notify();
             return None;
         }
         due.not_before = (!due.interval.is_zero()).then(|| now + due.interval);
-        Some(std::mem::take(&mut due.partitions))
+        Some(std::mem::take(&mut due.waiting))
     }
 
-    /// Queues a flush for a partition whose state requires one.
-    pub(super) fn push_due(&self, partition: Arc<Partition>) {
+    /// Queues a flush for a partition whose state requires one. `awake` is as in
+    /// [`DirQueue::push`].
+    pub(super) fn push_due(&self, partition: Arc<Partition>, awake: Option<Lane>) {
         let dir = partition.log_dir();
-        if !dir.uses_journal() {
-            return self.push(Job::Flush(partition));
-        }
-        super::submission::submit(&self.lines[self.line_of(&dir)], dir, partition);
-    }
-
-    /// Marks the partition's flush as due. Returns the job that the caller must queue, unless one
-    /// already exists.
-    pub(super) fn make_due(&self, partition: Arc<Partition>) -> Option<Job> {
-        let dir = partition.log_dir();
-        if !dir.uses_journal() {
-            return Some(Job::Flush(partition));
-        }
-        let mut due = self.lines[self.line_of(&dir)].due.lock();
-        due.partitions.push_back(partition);
-        (!std::mem::replace(&mut due.has_job, true)).then_some(Job::Commit(dir))
-    }
-
-    /// Runs one journal commit. The calling thread must poll the directory's queue again
-    /// afterwards.
-    pub(super) fn commit(&self, dir: Arc<LogDir>) {
         let line = &self.lines[self.line_of(&dir)];
-        let Some(mut partitions) = self.take_due(line, &dir) else {
-            return;
+        let small_bytes_max = u64::from(self.small_bytes_max.load(Ordering::Relaxed));
+        // If the size is unknown, the commit finds it out.
+        let bytes = partition.try_unflushed_bytes().unwrap_or(0);
+        if !dir.uses_journal() || bytes > small_bytes_max * u64::from(FACTOR_OF_MANY) {
+            return line.push(self.own_sync(partition, bytes), awake);
+        }
+        let flush = DueFlush {
+            partition,
+            is_large: bytes > small_bytes_max,
         };
-        let busy = partitions.len() + line.own_syncs.load(Ordering::Relaxed);
-        let max_bytes = if busy <= FEW {
-            BYTES_MAX_OF_FEW
+        if let Some(flush) = submission::collect(line, &dir, flush, self.dirs.are_several()) {
+            line.submit(dir, vec![flush], awake);
+        }
+    }
+
+    fn own_sync(&self, partition: Arc<Partition>, bytes: u64) -> Job {
+        if bytes > u64::from(self.small_bytes_max.load(Ordering::Relaxed)) {
+            Job::LargeFlush(partition)
         } else {
-            BYTES_MAX_OF_MANY
-        };
-        let (begun, mut large) = begin(&dir, &mut partitions, max_bytes);
-        // With nothing to commit, this thread runs one of the large flushes itself.
-        let own = begun.is_empty().then(|| large.pop()).flatten();
-        large.into_iter().for_each(|one| self.push(Job::Flush(one)));
+            Job::Flush(partition)
+        }
+    }
+
+    /// Begins the waiting flushes until the commit is full, and queues those that need their own
+    /// sync. Returns `None` if the commit is postponed.
+    pub(super) fn begin_commit(&self, dir: Arc<LogDir>) -> Option<Commit> {
+        let line = &self.lines[self.line_of(&dir)];
+        let mut rest = self.take_due(line, &dir)?;
+        let busy = rest.count() + line.own_syncs.load(Ordering::Relaxed);
+        let factor = if busy <= FEW { 1 } else { FACTOR_OF_MANY };
+        let max_bytes = self.small_bytes_max.load(Ordering::Relaxed) * factor;
+        let mut begun = Vec::new();
+        let mut bytes = 0;
+        while bytes < COMMIT_BYTES_MAX
+            && let Some(partition) = rest.pop(bytes)
+        {
+            if let Some(flush) = partition.begin_journal_flush(&dir, max_bytes) {
+                bytes += flush.journal_bytes();
+                begun.push((partition, flush));
+            } else {
+                let unflushed_bytes = partition.unflushed_bytes();
+                self.push(self.own_sync(partition, unflushed_bytes));
+            }
+        }
+        Some(Commit { dir, begun, rest })
+    }
+
+    /// Writes and syncs the journal, and queues the next commit if partitions are waiting. `awake`
+    /// is as in [`DirQueue::push`].
+    pub(super) fn finish_commit(&self, commit: Commit, awake: Option<Lane>) {
+        let Commit {
+            dir,
+            begun,
+            mut rest,
+        } = commit;
         if !begun.is_empty() {
+            let _submission = Submission::begin();
             self.commit_begun(&dir, begun);
         }
+        let line = &self.lines[self.line_of(&dir)];
         let mut due = line.due.lock();
-        partitions.append(&mut due.partitions);
-        due.partitions = partitions;
-        due.has_job = !due.partitions.is_empty();
-        let again = due.has_job.then_some(Job::Commit(dir));
+        rest.small.append(&mut due.waiting.small);
+        rest.large.append(&mut due.waiting.large);
+        let is_due_again = rest.count() > 0;
+        due.waiting = rest;
+        due.has_job = is_due_again;
         drop(due);
-        let mut next = own.map(Job::Flush).into_iter().chain(again);
-        if let Some(first) = next.next() {
-            line.queue.lock().push(first);
+        if is_due_again {
+            line.push(Job::Commit(dir), awake);
         }
-        next.for_each(|job| self.push(job));
     }
 
     fn commit_begun(&self, dir: &Arc<LogDir>, mut begun: Begun) {
@@ -192,7 +271,8 @@ impl FlushQueue {
         }
     }
 
-    /// Queues a sync of the segments that the directory's sealed journal file covers.
+    /// Queues a sync of the segments that the directory's sealed journal file covers. It overtakes
+    /// other jobs, because the journal needs the file again.
     pub(crate) fn push_recycling(&self, dir: Arc<LogDir>) {
         let place = Some(Arc::clone(&dir));
         let work = Box::new(move || match dir.journal.recycle() {
@@ -208,30 +288,6 @@ impl FlushQueue {
                 dir.report("a sync", &error);
             }
         });
-        self.push(Job::Call { place, work });
+        self.push_first(Job::Call { place, work });
     }
-}
-
-/// Starts flushes from the front of the list until a commit is full. The second result lists the
-/// partitions that need their own sync.
-fn begin(
-    dir: &Arc<LogDir>,
-    partitions: &mut VecDeque<Arc<Partition>>,
-    max_bytes: u32,
-) -> (Begun, Vec<Arc<Partition>>) {
-    let mut begun = Vec::new();
-    let mut large = Vec::new();
-    let mut bytes = 0;
-    while bytes < COMMIT_BYTES_MAX
-        && let Some(partition) = partitions.pop_front()
-    {
-        match partition.begin_journal_flush(dir, max_bytes) {
-            Some(flush) => {
-                bytes += flush.journal_bytes();
-                begun.push((partition, flush));
-            }
-            None => large.push(partition),
-        }
-    }
-    (begun, large)
 }

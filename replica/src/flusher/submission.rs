@@ -10,8 +10,8 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use super::DirQueue;
+use super::journal::DueFlush;
 use crate::log_dirs::LogDir;
-use crate::partition::Partition;
 
 thread_local! {
     static COLLECTED: RefCell<Collected> = RefCell::default();
@@ -26,12 +26,12 @@ struct Collected {
 struct DirFlushes {
     line: Arc<DirQueue>,
     dir: Arc<LogDir>,
-    partitions: Vec<Arc<Partition>>,
+    flushes: Vec<DueFlush>,
 }
 
 /// While this guard lives, the flushes that its thread passes to
-/// [`FlushQueue::arrange`](super::FlushQueue::arrange) wait. Dropping the outermost guard submits
-/// them together.
+/// [`FlushQueue::arrange`](super::FlushQueue::arrange) start no commit. Dropping the outermost
+/// guard submits them together.
 ///
 /// Write `let _submission = Submission::begin();` before the appends of a request or of a fetch
 /// response. The thread must drop the guard before it waits for a flush or for the network.
@@ -60,25 +60,42 @@ impl Drop for Submission {
             }
         });
         for one in dirs {
-            one.line.submit(one.dir, one.partitions);
+            one.line.submit(one.dir, one.flushes, None);
         }
     }
 }
 
-/// Submits the partition for the next commit of `dir`, now or when the thread's guard is dropped.
-pub(super) fn submit(line: &Arc<DirQueue>, dir: Arc<LogDir>, partition: Arc<Partition>) {
+/// Keeps the flush until the thread's guard is dropped. Without a guard, returns the flush.
+///
+/// With several directories, the thread may block on another disk for ever before it drops the
+/// guard. The flush then joins its directory's list at once, where the
+/// [`JournalTask`](super::JournalTask) finds it, and only the start of the commit is left to the
+/// guard.
+pub(super) fn collect(
+    line: &Arc<DirQueue>,
+    dir: &Arc<LogDir>,
+    flush: DueFlush,
+    has_other_dirs: bool,
+) -> Option<DueFlush> {
     if COLLECTED.with_borrow(|collected| collected.guards == 0) {
-        return line.submit(dir, [partition]);
+        return Some(flush);
     }
+    let kept = if has_other_dirs {
+        line.enlist(flush);
+        None
+    } else {
+        Some(flush)
+    };
     COLLECTED.with_borrow_mut(|collected| {
         let dirs = &mut collected.dirs;
         match dirs.iter_mut().find(|one| Arc::ptr_eq(&one.line, line)) {
-            Some(one) => one.partitions.push(partition),
+            Some(one) => one.flushes.extend(kept),
             None => dirs.push(DirFlushes {
                 line: Arc::clone(line),
-                dir,
-                partitions: vec![partition],
+                dir: Arc::clone(dir),
+                flushes: Vec::from_iter(kept),
             }),
         }
     });
+    None
 }

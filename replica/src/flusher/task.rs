@@ -2,12 +2,46 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use super::FlushQueue;
+use super::{FlushQueue, Lane};
+use crate::log_dirs::LogDir;
 use crate::task::{Executor, Notifier, Task};
 
-/// Runs the jobs and the flush timers of one queue. Several such tasks may share a queue.
+/// With several log directories, a journal looks this often for flushes whose
+/// [`Submission`](super::Submission) is blocked on another disk.
+const UNSUBMITTED_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Runs the commits of one directory's journal and nothing else, so that a small write waits only
+/// for the commit that is running and for its own.
+pub struct JournalTask {
+    pub(crate) flush: Arc<FlushQueue>,
+    pub(crate) dir: Arc<LogDir>,
+}
+
+impl Task for JournalTask {
+    fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
+        let line = self.flush.line_of(&self.dir);
+        let next_check = self.flush.dirs.are_several().then(|| {
+            let dir = Arc::clone(&self.dir);
+            self.flush.lines[line].submit(dir, Vec::new(), Some(Lane::Journal));
+            executor.now() + UNSUBMITTED_CHECK_INTERVAL
+        });
+        loop {
+            let next_commit = self.flush.fire_commit_timer(line, executor.now());
+            if !self.flush.run_round(line, Lane::Journal) {
+                return next_commit.into_iter().chain(next_check).min();
+            }
+        }
+    }
+
+    fn notifier(&self) -> Option<Arc<Notifier>> {
+        let line = &self.flush.lines[self.flush.line_of(&self.dir)];
+        Some(Arc::clone(line.notifier(Lane::Journal)))
+    }
+}
+
+/// Runs the general jobs and the flush timers of one queue. Several such tasks may share a queue.
 pub struct FlushTask {
     pub(crate) flush: Arc<FlushQueue>,
     pub(crate) queue: usize,
@@ -16,13 +50,14 @@ pub struct FlushTask {
 impl Task for FlushTask {
     fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
         // Whichever thread is woken checks the timers, so that none sleeps past one.
-        let next_timer = self.flush.fire_timers_of(self.queue, executor.now());
-        while self.flush.run_one_of(self.queue) {}
+        let next_timer = self.flush.fire_partition_timers(self.queue, executor.now());
+        while self.flush.run_round(self.queue, Lane::General) {}
         next_timer
     }
 
     fn notifier(&self) -> Option<Arc<Notifier>> {
-        Some(Arc::clone(&self.flush.lines[self.queue].notifier))
+        let line = &self.flush.lines[self.queue];
+        Some(Arc::clone(line.notifier(Lane::General)))
     }
 }
 

@@ -37,9 +37,9 @@ fn flushed(test: &TestReplicas, partitions: i32) -> usize {
 #[test]
 fn partitions_that_are_queued_together_share_a_round() {
     let test = queued(5, "1");
-    assert!(test.replicas.flush.run_one());
+    assert!(test.replicas.flush.run_round(0, Lane::General));
     assert_eq!(flushed(&test, 5), 5);
-    assert!(!test.replicas.flush.run_one());
+    assert!(!test.replicas.flush.run_round(0, Lane::General));
 }
 
 /// Runs `syncs` syncs of `records` records of 1,000 bytes each, and returns the number of zero
@@ -76,11 +76,11 @@ fn zeros_follow_small_syncs_that_somebody_waits_for_and_no_others() {
 #[test]
 fn threads_share_what_is_queued() {
     let test = queued(5, "2");
-    assert!(test.replicas.flush.run_one());
+    assert!(test.replicas.flush.run_round(0, Lane::General));
     assert_eq!(flushed(&test, 5), 3);
-    assert!(test.replicas.flush.run_one());
+    assert!(test.replicas.flush.run_round(0, Lane::General));
     assert_eq!(flushed(&test, 5), 4, "half of the rest");
-    assert!(test.replicas.flush.run_one());
+    assert!(test.replicas.flush.run_round(0, Lane::General));
     assert_eq!(flushed(&test, 5), 5);
 }
 
@@ -167,7 +167,7 @@ fn a_folder_that_goes_during_a_flush_is_a_failure_only_if_the_partition_is_still
             partition.forget(crate::deletion::Reason::DeleteTopic);
         }
         test.disk.rename("t-0", "elsewhere").unwrap();
-        test.replicas.flush.flush(partition, flush, None);
+        test.replicas.flush.flush(&partition, flush);
         assert_eq!(test.replicas.metrics.snapshot().flush_failures, failures);
     }
 }
@@ -176,11 +176,13 @@ fn a_folder_that_goes_during_a_flush_is_a_failure_only_if_the_partition_is_still
 /// bytes.
 fn cost(test: &TestReplicas, partitions: i32, record_bytes: usize) -> (u64, u64) {
     let before = test.replicas.metrics.snapshot();
+    let submission = Submission::begin();
     for index in 0..partitions {
         test.append("t", index, &[&vec![7; record_bytes]]);
         let partition = test.partition("t", index);
         test.replicas.flush.arrange(&partition, FlushDue::Now);
     }
+    drop(submission);
     test.settle();
     for index in 0..partitions {
         let partition = test.partition("t", index);
@@ -234,9 +236,9 @@ fn commits_keep_the_configured_interval() {
         partition.is_committed_below(end).unwrap()
     });
     assert_eq!(committed, [true, false]);
-    let at = flush.fire_timers_of(0, test.now).unwrap();
+    let at = flush.fire_commit_timer(0, test.now).unwrap();
     std::thread::sleep(at.saturating_duration_since(Instant::now()));
-    assert_eq!(flush.fire_timers_of(0, at), None);
+    assert_eq!(flush.fire_commit_timer(0, at), None);
     test.settle();
     assert!(test.partition("t", 1).is_committed_below(end).unwrap());
 }
@@ -247,9 +249,12 @@ fn checkpoints_leave_threads_to_the_flushes_that_come_after_them() {
     let mut queue = Queue::default();
     (0..3).for_each(|index| queue.push(Job::Checkpoint(test.partition("t", index))));
     queue.push(Job::Flush(test.partition("t", 0)));
-    let mut take = || queue.take_round(8).first().map(Job::is_checkpoint);
+    let mut take = || {
+        let round = queue.take_round(Lane::General, 8);
+        round.first().map(Job::is_checkpoint)
+    };
     let taken = [take(), take(), take(), take()];
     assert_eq!(taken, [Some(true), Some(true), Some(false), None]);
-    queue.checkpoints_running -= 1;
-    assert_eq!(queue.take_round(8).len(), 1);
+    queue.end_round(Lane::General, true);
+    assert_eq!(queue.take_round(Lane::General, 8).len(), 1);
 }

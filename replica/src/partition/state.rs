@@ -277,6 +277,11 @@ impl PartitionState {
         self.flushed
     }
 
+    /// Returns the bytes appended since the last flush or truncation.
+    pub fn unflushed_bytes(&self) -> u64 {
+        self.log_end.bytes.saturating_sub(self.flushed.bytes)
+    }
+
     pub fn flushed_to(&self) -> Offset {
         self.flushed.offset
     }

@@ -489,6 +489,17 @@ impl Partition {
         self.with(|inner, _| inner.dirty.clean_to(write_back.position));
     }
 
+    /// Returns the bytes that the next flush will make durable.
+    pub(crate) fn unflushed_bytes(&self) -> u64 {
+        self.with(|inner, _| inner.state.unflushed_bytes())
+    }
+
+    /// Like [`Partition::unflushed_bytes`], but returns `None` instead of waiting for the lock.
+    pub(crate) fn try_unflushed_bytes(&self) -> Option<u64> {
+        let inner = self.inner.try_lock()?;
+        Some(inner.state.unflushed_bytes())
+    }
+
     /// Starts the flush of a queued partition. Returns `None` if the log is gone or flushes are
     /// paused.
     pub fn begin_flush(&self) -> Option<Flush> {

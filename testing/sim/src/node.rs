@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use ottla_broker::broker::Broker;
 use ottla_broker::cluster::controller_driver::ControllerDriver;
+use ottla_replica::flusher::{Lane, Round};
 use ottla_replica::recovery::Recovery;
 use ottla_replica::shutdown;
 use rand::Rng;
@@ -24,6 +25,8 @@ pub(crate) struct Node {
     tasks: Vec<Scheduled>,
     /// Chooses the order in which the due tasks run.
     order: StdRng,
+    /// The work that the flush threads have started and not finished.
+    flushing: Vec<Round>,
 }
 
 /// Runs tasks at a virtual time, without throttling.
@@ -56,10 +59,12 @@ struct Scheduled {
 
 /// The rows that a world schedules in steps of their own, because their timing is a fault that it
 /// injects. [`Node::tick`] runs all other rows.
-const STEPPED_ROWS: [&str; 5] = [
+const STEPPED_ROWS: [&str; 7] = [
     "controller",
     "metadata",
     "service-report",
+    "journal",
+    "flush-large",
     "flush",
     "cold-read",
 ];
@@ -107,12 +112,18 @@ impl Node {
                 due: Some(context.broker.clock.now()),
             }));
         }
-        let order = StdRng::seed_from_u64(context.broker.clock.wall_ms().unsigned_abs());
+        let mut order = StdRng::seed_from_u64(context.broker.clock.wall_ms().unsigned_abs());
+        // The simulated batches are tiny, so only a low limit makes some of their flushes large.
+        if order.random_bool(0.5) {
+            let small_bytes_max = &context.broker.replicas.flush.small_bytes_max;
+            small_bytes_max.store(order.random_range(50..400), Ordering::Relaxed);
+        }
         Ok(Node {
             broker: context.broker,
             driver: context.driver,
             tasks,
             order,
+            flushing: Vec::new(),
         })
     }
 
@@ -158,18 +169,19 @@ impl Node {
         Ok(())
     }
 
-    /// Runs one queued flusher job, if there is any.
+    /// Lets each lane of the flush threads start its next round, and finishes the rounds in any
+    /// order. Appends, truncations and crashes can therefore happen during a flush.
     pub(crate) fn run_flusher(&mut self, rng: &mut StdRng) {
-        // Simulate racing flusher threads: sometimes the second job finishes before the first.
-        match self.broker.replicas.flush.take() {
-            Some(first) if rng.random_bool(0.2) => {
-                if let Some(second) = self.broker.replicas.flush.take() {
-                    self.broker.replicas.flush.run(second);
-                }
-                self.broker.replicas.flush.run(first);
+        let flush = &self.broker.replicas.flush;
+        for line in 0..flush.lines() {
+            let started = Lane::ALL.map(|lane| flush.start(line, lane));
+            self.flushing.extend(started.into_iter().flatten());
+        }
+        for _ in 0..rng.random_range(0..5_usize).div_ceil(2) {
+            if !self.flushing.is_empty() {
+                let chosen = rng.random_range(0..self.flushing.len());
+                flush.finish(self.flushing.swap_remove(chosen));
             }
-            Some(job) => self.broker.replicas.flush.run(job),
-            None => {}
         }
     }
 
@@ -201,6 +213,9 @@ impl Node {
     /// Shuts the broker down cleanly. Returns false if a disk error prevented that.
     pub(crate) fn stop(self) -> bool {
         self.driver.lock().stop();
+        for round in self.flushing {
+            self.broker.replicas.flush.finish(round);
+        }
         while let Some(job) = self.broker.replicas.flush.take() {
             self.broker.replicas.flush.run(job);
         }

@@ -19,7 +19,8 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use ottla_replica::sync::AtomicBool;
 use ottla_replica::sync::explored::explore_some;
-use ottla_replica::task::{Notifier, Task as _};
+use ottla_replica::task::{Notifier, Task};
+use ottla_replica::testing::run_at;
 use shuttle::sync::{Condvar, Mutex};
 use shuttle::thread;
 
@@ -58,7 +59,7 @@ struct Worker {
 }
 
 impl Worker {
-    fn start(wakeup: Arc<Notifier>, work: impl Fn() + Send + 'static) -> Worker {
+    fn start(wakeup: Arc<Notifier>, mut work: impl FnMut() + Send + 'static) -> Worker {
         let stop = Arc::new(AtomicBool::new(false));
         let (rung, ended) = (Arc::clone(&wakeup), Arc::clone(&stop));
         let thread = thread::spawn(move || {
@@ -75,10 +76,20 @@ impl Worker {
         }
     }
 
-    fn flusher(world: &Arc<TestBroker>) -> Worker {
-        let flush = Arc::clone(&world.replicas.flush);
-        let notifier = world.replicas.flush_task(0).notifier().unwrap();
-        Worker::start(notifier, move || while flush.run_one() {})
+    /// Starts one thread for each lane of the flush queue.
+    fn flushers(world: &Arc<TestBroker>) -> [Worker; 3] {
+        let replicas = &world.replicas;
+        let dir = replicas.log_dirs.iter().next().unwrap();
+        let tasks: [Box<dyn Task>; 3] = [
+            Box::new(replicas.journal_task(dir)),
+            Box::new(replicas.large_flush_task(dir)),
+            Box::new(replicas.flush_task(0)),
+        ];
+        tasks.map(|mut task| {
+            Worker::start(task.notifier().unwrap(), move || {
+                run_at(&mut *task, std::time::Instant::now());
+            })
+        })
     }
 
     fn reader(world: &Arc<TestBroker>) -> Worker {
@@ -173,11 +184,11 @@ fn consume_all(world: &Arc<TestBroker>) {
 fn a_fetch_gets_all_that_it_waits_for_and_every_produce_its_answer() {
     explore_some(SCHEDULES, || {
         let world = world("commit");
-        let flusher = Worker::flusher(&world);
+        let flushers = Worker::flushers(&world);
         let producer = produce_twice(&world);
         consume_all(&world);
         producer.join().unwrap();
-        flusher.end();
+        flushers.into_iter().for_each(Worker::end);
     });
 }
 

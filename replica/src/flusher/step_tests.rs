@@ -1,0 +1,272 @@
+//! Tests that count the syncs in sequence that a write waits for. They start and finish rounds by
+//! hand, so a round that is started and not finished is a sync that is still running.
+
+use std::thread::JoinHandle;
+
+use ottla_controller::record::LogTruncation;
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
+
+use super::*;
+use crate::clock::Times;
+use crate::partition::Assignment;
+use crate::task::{Executor, Helper, Task};
+use crate::testing::{TestReplicas, run_at};
+
+const SMALL: usize = 1_000;
+/// The journal takes this size only while many partitions are busy.
+const MEDIUM: usize = 250_000;
+const LARGE: usize = 300_000;
+
+fn broker(config: &[(&str, &str)]) -> TestReplicas {
+    let test = TestReplicas::with_config(config);
+    test.create_topic("bulk", 64);
+    test.create_topic("t", 8);
+    test
+}
+
+fn write(test: &TestReplicas, topic: &str, index: i32, bytes: usize) {
+    let partition = test.partition(topic, index);
+    let mut batch = ottla_protocol::BatchBuilder::new();
+    batch.append(1, None, Some(&vec![7; bytes]), &[]);
+    let times = Times {
+        now: test.now,
+        now_ms: 1,
+    };
+    let appended = partition.append(batch.build().unwrap(), times, None);
+    let due = appended.unwrap().flush;
+    test.replicas.flush.arrange(&partition, due);
+}
+
+fn write_bulk(test: &TestReplicas, bytes: usize) {
+    let _submission = Submission::begin();
+    (0..64).for_each(|index| write(test, "bulk", index, bytes));
+}
+
+/// Starts all rounds for which there is a thread.
+fn start_all(test: &TestReplicas) -> Vec<Round> {
+    let of_lane = |lane| std::iter::from_fn(move || test.replicas.flush.start(0, lane));
+    Lane::ALL.into_iter().flat_map(of_lane).collect()
+}
+
+/// Runs everything that can start now side by side. Returns the number of rounds.
+fn step(test: &TestReplicas) -> usize {
+    let rounds = start_all(test);
+    let count = rounds.len();
+    finish_all(test, rounds);
+    count
+}
+
+fn finish_all(test: &TestReplicas, rounds: Vec<Round>) {
+    for round in rounds.into_iter().rev() {
+        test.replicas.flush.finish(round);
+    }
+}
+
+fn high_watermark(test: &TestReplicas, topic: &str, index: i32) -> i64 {
+    let marks = test.partition(topic, index).marks().unwrap();
+    marks.high_watermark.0
+}
+
+fn committed(test: &TestReplicas, topic: &str, partitions: i32) -> i64 {
+    let of_partition = |index| high_watermark(test, topic, index);
+    (0..partitions).map(of_partition).sum()
+}
+
+#[test]
+fn a_request_to_eight_partitions_waits_for_one_sync() {
+    let test = broker(&[]);
+    let before = test.replicas.metrics.snapshot().flushes.count();
+    let request = Submission::begin();
+    for index in 0..8 {
+        let inner = Submission::begin();
+        write(&test, "t", index, SMALL);
+        drop(inner);
+        assert_eq!(step(&test), 0, "no commit starts without the others");
+    }
+    drop(request);
+    assert_eq!(step(&test), 1);
+    assert_eq!(committed(&test, "t", 8), 8);
+    assert_eq!(test.replicas.metrics.snapshot().flushes.count(), before + 1);
+}
+
+#[test]
+fn large_flushes_run_side_by_side_and_a_small_write_waits_for_none_of_them() {
+    for config in [&[][..], &[("ottla.journal.bytes", "0")]] {
+        let test = broker(config);
+        write_bulk(&test, LARGE);
+        let running = start_all(&test);
+        assert_eq!(running.len(), 64, "each partition has a thread");
+        write(&test, "t", 0, SMALL);
+        assert_eq!(step(&test), 1);
+        assert_eq!(high_watermark(&test, "t", 0), 1, "{config:?}");
+        assert_eq!(committed(&test, "bulk", 64), 0);
+        finish_all(&test, running);
+        assert_eq!(committed(&test, "bulk", 64), 64);
+    }
+}
+
+#[test]
+fn a_small_write_passes_a_full_pool() {
+    let test = broker(&[("ottla.io.threads", "1")]);
+    write_bulk(&test, LARGE);
+    let running = start_all(&test);
+    assert_eq!(running.len(), 16);
+    assert!(!test.replicas.flush.is_empty(), "large flushes wait");
+    write(&test, "t", 0, SMALL);
+    assert_eq!(step(&test), 1);
+    assert_eq!(high_watermark(&test, "t", 0), 1);
+    finish_all(&test, running);
+    while step(&test) > 0 {}
+    assert_eq!(committed(&test, "bulk", 64), 64);
+}
+
+#[test]
+fn a_small_write_waits_for_two_commits_behind_a_backlog_in_the_journal() {
+    let test = broker(&[]);
+    write_bulk(&test, MEDIUM);
+    let running = start_all(&test);
+    write(&test, "t", 0, SMALL);
+    finish_all(&test, running);
+    assert_eq!(step(&test), 1);
+    assert_eq!(high_watermark(&test, "t", 0), 1);
+    assert!((1..64).contains(&committed(&test, "bulk", 64)));
+}
+
+#[test]
+fn a_lone_write_wakes_only_the_thread_that_syncs_it() {
+    let test = broker(&[]);
+    let line = &test.replicas.flush.lines[0];
+    let woken = || {
+        let lanes = Lane::ALL.into_iter();
+        Vec::from_iter(lanes.filter(|lane| line.notifier(*lane).take()))
+    };
+    woken();
+    let cases = [
+        (SMALL, Lane::Journal),
+        (MEDIUM, Lane::Large),
+        (LARGE, Lane::Large),
+    ];
+    for (bytes, lane) in cases {
+        write(&test, "t", 0, bytes);
+        assert_eq!(woken(), [lane]);
+        let running = start_all(&test);
+        write(&test, "t", 0, bytes);
+        finish_all(&test, running);
+        assert_eq!(step(&test), 1);
+        assert_eq!(woken(), [], "the same thread runs the next flush");
+    }
+    assert_eq!(high_watermark(&test, "t", 0), 6);
+}
+
+#[test]
+fn no_durable_offset_passes_an_unfinished_earlier_flush() {
+    for (first, second) in [(LARGE, SMALL), (SMALL, LARGE), (LARGE, LARGE)] {
+        let test = broker(&[]);
+        write(&test, "t", 0, first);
+        let running = start_all(&test);
+        write(&test, "t", 0, second);
+        write(&test, "t", 1, SMALL);
+        while step(&test) > 0 {}
+        assert_eq!(high_watermark(&test, "t", 0), 0);
+        finish_all(&test, running);
+        assert_eq!(high_watermark(&test, "t", 0), 1);
+        while step(&test) > 0 {}
+        assert_eq!(high_watermark(&test, "t", 0), 2);
+    }
+}
+
+#[test]
+fn a_flush_from_before_a_truncation_makes_no_later_record_durable() {
+    for (first, second) in [(LARGE, SMALL), (SMALL, LARGE), (SMALL, SMALL)] {
+        let test = broker(&[]);
+        write(&test, "t", 0, SMALL);
+        test.settle();
+        write(&test, "t", 0, first);
+        let running = start_all(&test);
+        let leader_epoch = LeaderEpoch(5);
+        let mut truncating = Assignment::alone(BrokerId(1), leader_epoch);
+        truncating.truncation = Some(LogTruncation {
+            leader_epoch,
+            offset: Offset(1),
+            tier_version: None,
+        });
+        let partition = test.partition("t", 0);
+        partition.assign(truncating, test.now);
+        assert_eq!(partition.marks().unwrap().log_end_offset, Offset(1));
+        write(&test, "t", 0, second);
+        assert_eq!(step(&test), 0);
+        finish_all(&test, running);
+        assert!(!partition.is_flushed(Offset(2)).unwrap());
+        while step(&test) > 0 {}
+        assert!(partition.is_flushed(Offset(2)).unwrap());
+    }
+}
+
+#[test]
+fn a_request_that_is_blocked_on_another_disk_does_not_hold_back_its_earlier_appends() {
+    let test = TestReplicas::with_disks(2, &[]);
+    test.create_topic("t", 1);
+    let dir = test.partition("t", 0).log_dir();
+    let mut journal = test.replicas.journal_task(&dir);
+    let next_run = run_at(&mut journal, test.now).unwrap();
+    let _blocked = Submission::begin();
+    write(&test, "t", 0, SMALL);
+    assert!(test.replicas.flush.is_empty());
+    run_at(&mut journal, next_run);
+    assert_eq!(high_watermark(&test, "t", 0), 1);
+}
+
+/// An executor with real threads, which end as soon as they find no work.
+#[derive(Clone, Default)]
+struct Threads(Arc<parking_lot::Mutex<Vec<JoinHandle<()>>>>);
+
+impl Threads {
+    fn take_one(&self) -> Option<JoinHandle<()>> {
+        self.0.lock().pop()
+    }
+}
+
+impl Executor for Threads {
+    fn now(&self) -> Instant {
+        Instant::now()
+    }
+
+    fn is_stopping(&self) -> bool {
+        true
+    }
+
+    fn sleep(&self, _: Duration) -> bool {
+        false
+    }
+
+    fn spawn(&self, helper: Helper) -> bool {
+        let executor = self.clone();
+        let thread = std::thread::spawn(move || helper(&executor));
+        self.0.lock().push(thread);
+        true
+    }
+}
+
+#[test]
+fn the_pool_starts_a_thread_for_each_flush_while_the_disk_finishes_none() {
+    let test = broker(&[]);
+    write_bulk(&test, LARGE);
+    test.disk.set_hanging(true);
+    let dir = test.partition("t", 0).log_dir();
+    let mut task = test.replicas.large_flush_task(&dir);
+    let threads = Threads::default();
+    threads.spawn(Box::new(move |executor| {
+        task.run(executor);
+    }));
+    let queue = &test.replicas.flush.lines[0].queue;
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while queue.lock().large_flushes().running < 64 {
+        assert!(Instant::now() < deadline, "the pool did not grow");
+        std::thread::yield_now();
+    }
+    test.disk.set_hanging(false);
+    while let Some(thread) = threads.take_one() {
+        thread.join().unwrap();
+    }
+    assert_eq!(committed(&test, "bulk", 64), 64);
+}
