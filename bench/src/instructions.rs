@@ -45,6 +45,12 @@ const PATHS: &[HotPath] = &[
     ("heartbeat", 1, "memory", |topic| topic.heartbeat(1)),
 ];
 
+/// The path that needs a cluster. The counted broker leads half of the topic's partitions.
+pub const REPLICATED: &str = "a produce and its follower's fetch beside 99 idle partitions";
+const REPLICATED_PARTITIONS: i32 = 200;
+
+const COUNTERS: [fn(&Counts) -> f64; 3] = [|c| c.instructions, |c| c.atomics, |c| c.allocations];
+
 /// Returns the values of [`COLUMNS`] per request, for each hot path.
 pub fn count(places: &Places) -> Result<Vec<(&'static str, [f64; 3])>> {
     let broker = Counted::start(places, 1, Scope::RequestCore)?;
@@ -53,12 +59,25 @@ pub fn count(places: &Places) -> Result<Vec<(&'static str, [f64; 3])>> {
         let topic = Topic::create(&broker.peer, &format!("path-{index:02}"), partitions, class)?;
         let rounds = work(&topic).and_then(|mut step| broker.rounds(&mut step, ROUNDS, STEPS));
         let rounds = rounds.context(name)?;
-        let columns: [fn(&Counts) -> f64; 3] =
-            [|c| c.instructions, |c| c.atomics, |c| c.allocations];
         let least = |column| rounds.iter().map(column).fold(f64::INFINITY, f64::min);
-        rows.push((name, columns.map(least)));
+        rows.push((name, COUNTERS.map(least)));
     }
+    drop(broker);
+    rows.push((REPLICATED, count_replicated(places).context(REPLICATED)?));
     Ok(rows)
+}
+
+/// Counts a leader whose follower is a real broker. Timing can also save work here, because one
+/// fetch may carry both a batch and the previous high watermark, so the median round is used.
+fn count_replicated(places: &Places) -> Result<[f64; 3]> {
+    let (leader, _follower) = Counted::start_with_other(places, Scope::RequestCore)?;
+    let mut step = Topic::produce_replicated(&leader.peer, REPLICATED_PARTITIONS)?;
+    let rounds = leader.rounds(&mut step, ROUNDS, STEPS)?;
+    Ok(COUNTERS.map(|column| {
+        let mut counts: Vec<f64> = rounds.iter().map(column).collect();
+        counts.sort_by(f64::total_cmp);
+        counts[ROUNDS / 2]
+    }))
 }
 
 /// Describes everything other than the source code that the counts depend on.

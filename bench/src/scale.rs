@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use crate::options::in_clone;
 use crate::pages::{head, with_part};
-use crate::peer::{Kind, Peer, Places};
+use crate::peer::{Kind, Peer, Places, free_port};
 use crate::process;
 use work::Step;
 
@@ -61,6 +61,31 @@ fn start(places: &Places, threads: usize) -> Result<Peer> {
         "group.initial.rebalance.delay.ms=0",
     ];
     Peer::start_with(Kind::Ottla, places, &settings)
+}
+
+/// Starts a cluster of two brokers, with one network thread each.
+fn start_pair(first: &Places, second: &Places) -> Result<(Peer, Peer)> {
+    let controllers = [free_port()?, free_port()?];
+    let start = |index: usize, places: &Places| -> Result<Peer> {
+        let [one, two] = controllers;
+        let port = free_port()?;
+        let own = controllers[index];
+        let settings = vec![
+            format!("node.id={}", index + 1),
+            format!("listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{own}"),
+            "controller.listener.names=CONTROLLER".to_owned(),
+            format!("controller.quorum.voters=1@127.0.0.1:{one},2@127.0.0.1:{two}"),
+            // A broker under callgrind must not be fenced for being slow.
+            "broker.session.timeout.ms=60000".to_owned(),
+            "ottla.worker.threads=1".to_owned(),
+        ];
+        Peer::start_at(Kind::Ottla, places, port, free_port()?, settings)
+    };
+    // Neither broker is ready before the other one runs.
+    std::thread::scope(|scope| {
+        let other = scope.spawn(|| start(1, second));
+        Ok((start(0, first)?, crate::joined(other)?))
+    })
 }
 
 /// Runs a tool and returns its output if it succeeds.

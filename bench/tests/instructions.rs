@@ -2,7 +2,7 @@
 //! `instructions.tsv`. `UPDATE=1` rewrites the file. A lower count fails too, or a later regression
 //! could hide in the improvement.
 
-use ottla_bench::instructions::{self, COLUMNS};
+use ottla_bench::instructions::{self, COLUMNS, REPLICATED};
 use ottla_bench::peer::Places;
 use ottla_testkit::needs::not_checked;
 use ottla_testkit::require;
@@ -13,6 +13,9 @@ use std::{env, fs};
 const TOLERANCE: [f64; 3] = [0.05; 3];
 /// A sync may finish before its request starts to wait for it, which saves the cost of waiting.
 const TOLERANCE_SYNCED: [f64; 3] = [0.1, 0.25, 0.25];
+/// The number of fetches for a batch depends on timing. A visit to each idle partition would cost
+/// several times the whole count.
+const TOLERANCE_REPLICATED: [f64; 3] = [0.4; 3];
 const UPDATE: &str = "UPDATE=1 scripts/test -- instructions::";
 
 fn places() -> Places {
@@ -33,6 +36,7 @@ fn differences(recorded: &str, counted: &[(&str, [f64; 3])]) -> Vec<String> {
         let mut cells = row.unwrap_or_default().split('\t');
         let shares = match path.ends_with("synced") {
             true => TOLERANCE_SYNCED,
+            false if *path == REPLICATED => TOLERANCE_REPLICATED,
             false => TOLERANCE,
         };
         for ((column, now), share) in COLUMNS.iter().zip(counts).zip(shares) {

@@ -12,7 +12,7 @@ use std::process::Command;
 use tempfile::TempDir;
 
 use super::work::Step;
-use super::{output, start};
+use super::{output, start, start_pair};
 use crate::peer::{Peer, Places};
 
 const MARK: &str = "ottla_broker::connection::Connection::new";
@@ -45,6 +45,20 @@ pub(crate) struct Counted {
 
 impl Counted {
     pub(crate) fn start(places: &Places, threads: usize, scope: Scope) -> Result<Counted> {
+        let (folder, counting) = Counted::prepare(places, scope)?;
+        let peer = start(&counting, threads)?;
+        Ok(Counted { peer, folder })
+    }
+
+    /// Starts a cluster of two, and also returns the broker that is not counted.
+    pub(crate) fn start_with_other(places: &Places, scope: Scope) -> Result<(Counted, Peer)> {
+        let (folder, counting) = Counted::prepare(places, scope)?;
+        let (peer, other) = start_pair(&counting, places)?;
+        Ok((Counted { peer, folder }, other))
+    }
+
+    /// Returns the folder for the counts, and places whose broker runs under callgrind.
+    fn prepare(places: &Places, scope: Scope) -> Result<(TempDir, Places)> {
         output(Command::new("valgrind").arg("--version")).context("run scripts/setup --all")?;
         fs::create_dir_all(&places.data)?;
         let folder = TempDir::with_prefix_in("callgrind-", &places.data)?;
@@ -68,8 +82,7 @@ impl Counted {
         places.ottla = folder.path().join("counted");
         fs::write(&places.ottla, script)?;
         fs::set_permissions(&places.ottla, fs::Permissions::from_mode(0o755))?;
-        let peer = start(&places, threads)?;
-        Ok(Counted { peer, folder })
+        Ok((folder, places))
     }
 
     /// Returns the counts of each round, after a warm-up round that creates buffers and files.

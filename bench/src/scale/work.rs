@@ -21,7 +21,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::line::Line;
 use crate::peer::Peer;
-use crate::wire::text;
+use crate::wire::{text, with_retries};
 
 // Versions that current clients send.
 const PRODUCE: i16 = 10;
@@ -57,6 +57,32 @@ impl<'a> Topic<'a> {
             name: TopicName(text(name)),
             partitions,
         })
+    }
+
+    /// Creates a topic of class `memory` on both brokers of a cluster, and produces to one of the
+    /// partitions that `peer` leads. A response waits until the other broker has the batch.
+    pub(crate) fn produce_replicated(peer: &'a Peer, partitions: i32) -> Result<Step> {
+        const NAME: &str = "replicated";
+        let configs = [("ottla.durability".to_owned(), "memory".to_owned())];
+        let names = [NAME.to_owned()];
+        let mut client = peer.client()?;
+        with_retries(|| {
+            let refused = client.create_replicated(&names, partitions, 2, &configs)?;
+            let exists = refused.is_empty() || client.leaders(NAME, 2).is_ok();
+            ensure!(exists, "create {}", refused.join(", "));
+            Ok(())
+        })?;
+        let leaders = with_retries(|| client.leaders(NAME, 2))?;
+        let led = leaders.get(&peer.bootstrap).and_then(|led| led.last());
+        let partition = *led.context("the broker leads no partition")?;
+        // A broker may know that it is the leader a moment before it acts as one.
+        with_retries(|| client.end_offset(NAME, partition))?;
+        let topic = Topic {
+            peer,
+            name: TopicName(text(NAME)),
+            partitions,
+        };
+        topic.produce(partition..partition + 1, SMALL)
     }
 
     /// Sends one batch from each client concurrently. Client i uses partition i modulo the
