@@ -191,7 +191,10 @@ impl Journal {
     /// Makes the appends durable with one write and one sync. An error is a failed sync.
     pub(crate) fn commit(&self, appends: &[&Append]) -> io::Result<Committed> {
         let mut writer = self.writer.lock();
-        if self.is_full(&writer) && writer.sealed.is_some() && !writer.recycling_failed {
+        let needs_file = self.is_full(&writer) && writer.sealed.is_some();
+        // A running `syncfs` may take as long as other writers make it, so no commit waits for one.
+        // The logs sync their own segments in the meantime.
+        if needs_file && !writer.recycling_failed && !self.recycling.is_locked() {
             // Recycle now: one sync of all segments is faster than a separate sync for each.
             drop(writer);
             let _ = self.recycle();
@@ -438,4 +441,23 @@ fn copy(append: &Append, block: &mut Block) -> bool {
     };
     block.push_append(&place, append.batches.bytes());
     true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::MemoryDisk;
+
+    #[test]
+    fn a_commit_that_finds_both_files_full_does_not_wait_for_a_running_recycling() {
+        let journal = Journal::new(Arc::new(MemoryDisk::new()));
+        journal.set_size_bytes(1);
+        journal.activate(&mut journal.writer.lock()).unwrap();
+        assert!(journal.seal());
+        journal.activate(&mut journal.writer.lock()).unwrap();
+        let running = journal.recycling.lock();
+        assert!(!journal.commit(&[]).unwrap().sealed);
+        drop(running);
+        assert!(journal.commit(&[]).unwrap().sealed, "it recycles by itself");
+    }
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::Job;
+use super::journal::SMALL_BYTES_MAX;
 use super::pool::Demand;
 use crate::partition::Partition;
 
@@ -55,6 +56,9 @@ impl Job {
         match self {
             Job::Commit(_) => Lane::Journal,
             Job::LargeFlush(_) => Lane::Large,
+            Job::Sync(_, flush) if flush.journal_bytes() > u64::from(SMALL_BYTES_MAX) => {
+                Lane::Large
+            }
             _ => Lane::General,
         }
     }
