@@ -29,6 +29,8 @@ pub enum Reply<T> {
 /// A delayed request. Dropping it, which happens when the connection closes, must unregister it
 /// from everything it waits on.
 pub trait Parked<T>: Send {
+    /// The request's own waiter, which no other request in flight may share. The waiter and the
+    /// deadline may change only in [`Parked::resume`].
     fn waiter(&self) -> &Arc<Waiter>;
     /// The latest time at which to resume the request, or `None` to wait only for the waiter.
     fn deadline(&self) -> Option<Instant>;
