@@ -451,6 +451,7 @@ pub(crate) fn partition(
         has_predecessor: applier.deleted_topics.contains(&topic.name),
         context: Arc::clone(&applier.partition_context),
     }));
+    partition.list_for_isr_check();
     finish_release(applier, &partition, &role);
     follow(applier, &partition, &role);
     partition

@@ -2,6 +2,9 @@
 //! decides on them: the caller takes the proposals from here, sends them as AlterPartition, and
 //! reports rejections back. This module also lists the logs that the controller must not rely on
 //! because they may have lost records.
+//!
+//! Both work from the lists in `replica/src/partition/isr_check.rs`, so idle partitions cost
+//! nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +19,7 @@ use crate::following::Key;
 use crate::live_config::LiveConfig;
 use crate::metadata::MetadataCache;
 use crate::partition::map::PartitionMap;
-use crate::partition::{LagLimits, Partition};
+use crate::partition::{LagLimits, Partition, PartitionContext};
 use crate::task::Notifier;
 use crate::trust::Trust;
 
@@ -27,6 +30,7 @@ pub(crate) const SILENT_FETCHES: u32 = 4;
 /// The partitions with a pending ISR change; see the module documentation.
 pub struct IsrChanges {
     partitions: Arc<PartitionMap>,
+    context: Arc<PartitionContext>,
     metadata: Arc<MetadataCache>,
     live_config: Arc<LiveConfig>,
     wanted: Mutex<BTreeMap<Key, Arc<Partition>>>,
@@ -36,11 +40,13 @@ pub struct IsrChanges {
 impl IsrChanges {
     pub(crate) fn new(
         partitions: &Arc<PartitionMap>,
+        context: &Arc<PartitionContext>,
         metadata: &Arc<MetadataCache>,
         live_config: &Arc<LiveConfig>,
     ) -> IsrChanges {
         IsrChanges {
             partitions: Arc::clone(partitions),
+            context: Arc::clone(context),
             metadata: Arc::clone(metadata),
             live_config: Arc::clone(live_config),
             wanted: Mutex::default(),
@@ -64,16 +70,9 @@ impl IsrChanges {
         }
     }
 
-    /// Returns the ISR changes to propose now. Checks the partitions with a pending expansion, or,
-    /// with `all`, every partition that this broker leads, in order to shrink the ISR where
-    /// followers have stopped fetching.
-    pub fn take(&self, all: bool, now: Instant) -> Vec<(Arc<Partition>, IsrChange)> {
-        let wanted = std::mem::take(&mut *self.wanted.lock());
-        let partitions: Vec<_> = if all {
-            self.partitions.all()
-        } else {
-            wanted.into_values().collect()
-        };
+    /// Returns the ISR changes to propose now. Checks the partitions with a pending expansion. The
+    /// periodic check also visits those whose followers may be lagging or silent.
+    pub fn take(&self, is_periodic: bool, now: Instant) -> Vec<(Arc<Partition>, IsrChange)> {
         let image = self.metadata.image();
         let alive = image.brokers.alive();
         let registrations = alive.map(|broker| (broker.id, broker.epoch)).collect();
@@ -82,23 +81,57 @@ impl IsrChanges {
             silent: Duration::from_millis(config.replication.fetch_wait_max_ms) * SILENT_FETCHES,
             behind: Duration::from_millis(config.replication.lag_time_max_ms),
         };
+        let mut partitions = std::mem::take(&mut *self.wanted.lock());
+        if is_periodic {
+            partitions.extend(self.take_listed(lag_limits, now));
+        }
         let propose = |partition: Arc<Partition>| {
-            let change = partition.propose_isr(&registrations, lag_limits, now)?;
-            Some((partition, change))
+            let change = partition.propose_isr(&registrations, lag_limits, now);
+            if is_periodic {
+                partition.finish_isr_check();
+            }
+            Some((partition, change?))
         };
-        partitions.into_iter().filter_map(propose).collect()
+        partitions.into_values().filter_map(propose).collect()
+    }
+
+    /// Takes the partitions that the periodic check must visit off its list.
+    fn take_listed(&self, lag_limits: LagLimits, now: Instant) -> BTreeMap<Key, Arc<Partition>> {
+        let list = &self.context.isr_check;
+        let mut due = BTreeMap::new();
+        for partition in list.take_partitions() {
+            if self.is_served(&partition) {
+                due.insert(partition.key(), partition);
+            } else if partition.is_hosted() {
+                partition.list_for_isr_check();
+            }
+        }
+        if list.has_session_fallen_silent(lag_limits.silent.min(lag_limits.behind), now) {
+            let all = self.partitions.all().into_iter();
+            due.extend(all.map(|partition| (partition.key(), partition)));
+        }
+        due
+    }
+
+    /// Whether requests can find the partition. A new one is listed before that.
+    fn is_served(&self, partition: &Arc<Partition>) -> bool {
+        let served = self.partitions.get_by_id(partition.key());
+        served.is_some_and(|served| Arc::ptr_eq(&served, partition))
+    }
+
+    /// Returns the logs that the controller relies on although they are not proven to have all
+    /// committed records.
+    pub fn doubted(&self) -> BTreeMap<Key, Trust> {
+        let listed = self.context.isr_check.partitions();
+        let served = listed.iter().filter(|one| self.is_served(one));
+        served
+            .filter_map(|one| Some((one.key(), one.doubt()?)))
+            .collect()
     }
 }
 
-/// Returns the logs that the controller relies on although they are not proven to have all
-/// committed records.
-pub fn doubted(partitions: &PartitionMap) -> Vec<(Key, Trust)> {
-    let doubt = |one: Arc<Partition>| Some((one.key(), one.doubt()?));
-    partitions.all().into_iter().filter_map(doubt).collect()
-}
-
 /// Handles a follower's refusal to truncate committed records. A leader that resigns as a result is
-/// listed by [`doubted`].
+/// listed by [`IsrChanges::doubted`].
 pub fn handle_objection(partitions: &PartitionMap, follower: BrokerId, objection: Objection) {
     let Some(partition) = partitions.get_by_id((objection.topic_id, objection.partition)) else {
         return;

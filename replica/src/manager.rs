@@ -140,8 +140,12 @@ impl ReplicaManager {
             fatal: Arc::clone(&fatal),
         });
         dir_failures.watch();
+        let is_rack_aware = config.replication.is_rack_aware;
+        let partition_context =
+            PartitionContext::new(&seams.lease, &seams.clock, &hold, is_rack_aware);
+        let isr_changes = IsrChanges::new(&partitions, &partition_context, &metadata, &live_config);
         Arc::new(ReplicaManager {
-            isr_changes: Arc::new(IsrChanges::new(&partitions, &metadata, &live_config)),
+            isr_changes: Arc::new(isr_changes),
             log_starts: Arc::new(LogStarts::new(&partitions, &opening, &flush)),
             cleaner: Arc::new(Cleaner::new(&partitions, &live_config, &log_dirs)),
             strays: Arc::new(Strays::new(&config, &metadata, &flush, &rng)),
@@ -149,12 +153,7 @@ impl ReplicaManager {
             deleted_topics: Arc::default(),
             following: Arc::default(),
             throttles: Arc::default(),
-            partition_context: PartitionContext::new(
-                &seams.lease,
-                &seams.clock,
-                &hold,
-                config.replication.is_rack_aware,
-            ),
+            partition_context,
             retention: Arc::default(),
             tombstones: Arc::default(),
             mover: Arc::default(),

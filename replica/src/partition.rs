@@ -3,7 +3,9 @@
 //! Every operation locks, works on `&mut` data, unlocks, and only then carries out its effects
 //! (waking requests). Nothing here awaits or takes a second lock. An fsync runs without the lock,
 //! between `begin_flush` and `finish_flush`. Readers that only need to detect a change read
-//! `changes`, a counter that is bumped by every event relevant to a delayed fetch.
+//! `changes`, a counter that is bumped by every event relevant to a delayed fetch. A fetch session
+//! reads only the partitions on its ready list, so every change that a reader at the end of the log
+//! could notice must also put the partition there.
 //!
 //! One replica is the leader and the others follow it (`partition/following.rs`). Followers reject
 //! leader-only operations under the same lock.
@@ -16,10 +18,12 @@ mod compacting;
 mod damage;
 mod deleting;
 mod divergence;
+mod fetch_clock;
 mod following;
 mod guarded_log;
 mod history;
 pub mod insync;
+mod isr_check;
 pub mod map;
 mod mirroring;
 mod moving;
@@ -35,8 +39,8 @@ pub(crate) mod truncating;
 mod writing;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -60,12 +64,14 @@ use crate::lease::Lease;
 use crate::log_dirs::{DirAssignment, LogDir, NoSpace};
 use crate::purgatory::{ProduceWait, Waiter, Watches};
 use crate::sync::{AtomicBool, AtomicU8, AtomicU64, Mutex, MutexGuard};
+use isr_check::IsrCheckList;
 use moving::Moving;
 use refused::Refused;
 use state::{FlushDue, FlushPolicy, PartitionState};
 
 pub use compacting::PermittedRound;
 pub use divergence::{Divergence, Truncation};
+pub use fetch_clock::FetchClock;
 pub use following::{FollowFrom, LeaderOffsets, Replicated};
 pub use guarded_log::GuardedLog;
 pub use insync::{Assignment, LagLimits};
@@ -181,6 +187,10 @@ pub struct PartitionContext {
     key_order: KeyOrder,
     /// Whether followers serve consumers, and so need every new high watermark at once.
     is_rack_aware: bool,
+    pub(crate) isr_check: IsrCheckList,
+    /// How often any partition has been locked.
+    #[cfg(any(test, feature = "testing"))]
+    pub(crate) visits: std::sync::atomic::AtomicU64,
 }
 
 impl PartitionContext {
@@ -196,6 +206,9 @@ impl PartitionContext {
             hold: Arc::clone(hold),
             key_order: KeyOrder::default(),
             is_rack_aware,
+            isr_check: IsrCheckList::default(),
+            #[cfg(any(test, feature = "testing"))]
+            visits: std::sync::atomic::AtomicU64::new(0),
         })
     }
 }
@@ -296,6 +309,8 @@ struct Inner {
     is_behind_tier: bool,
     /// The leader epoch in which this replica has last caught up with the tier.
     caught_up_in: LeaderEpoch,
+    /// The partition's entry for the list of the ISR check, while it is not on that list.
+    unlisted: Option<Weak<Partition>>,
     /// Set while an operation holds the lock. The next holder finds it set only after a panic.
     busy: bool,
 }
@@ -386,6 +401,7 @@ impl Partition {
             tier: None,
             is_behind_tier: false,
             caught_up_in: LeaderEpoch::NONE,
+            unlisted: None,
             busy: false,
         };
         inner.look_for_foreign_transactions();
@@ -465,6 +481,7 @@ impl Partition {
     ) -> T {
         let mut effects = Effects::default();
         let before = (inner.checkpoint_marks(), inner.log_start_offset());
+        let was_behind_tier = inner.is_behind_tier;
         if std::mem::replace(&mut inner.busy, true) {
             tracing::error!(
                 partition = ?self,
@@ -472,12 +489,19 @@ impl Partition {
             );
             self.leave(&mut inner, LogSlot::Offline, &mut effects);
         }
+        #[cfg(any(test, feature = "testing"))]
+        self.context.visits.fetch_add(1, Ordering::Relaxed);
         let result = f(&mut inner, &mut effects);
+        self.list_if_isr_check_is_needed(&mut inner);
+        if inner.is_behind_tier != was_behind_tier {
+            self.mark_sessions();
+        }
         if inner.checkpoint_marks() != before.0 {
             inner.dir_assignment.marks_moved.raise();
         }
         if inner.log_start_offset() != before.1 {
             inner.dir_assignment.log_start_moved.raise();
+            self.mark_sessions();
         }
         if !effects.found_nothing {
             inner.dir_assignment.touched.raise();
@@ -501,7 +525,7 @@ impl Partition {
     /// Counts a change and wakes all delayed fetches. The count comes first, so that a fetch that
     /// registers concurrently sees the change.
     fn announce_change(&self, effects: &mut Effects) {
-        self.changed();
+        self.count_change();
         self.fire_fetches(effects);
     }
 
@@ -511,8 +535,20 @@ impl Partition {
         self.follower_fetches.lock().fire_all(&mut effects.fetches);
     }
 
+    /// Counts a change that readers must see, but that completes no delayed fetch.
     fn changed(&self) {
+        self.count_change();
+        self.mark_sessions();
+    }
+
+    fn count_change(&self) {
         self.changes.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// Makes every fetch session read this partition again.
+    fn mark_sessions(&self) {
+        self.fetches.lock().mark_sessions();
+        self.follower_fetches.lock().mark_sessions();
     }
 
     /// Expires inactive producers, and releases memory and file descriptors if the log was neither
@@ -560,7 +596,12 @@ impl Partition {
         let led = inner.state.is_led_here();
         let tier = assignment.tier.take();
         let previous_epoch = inner.state.leader_epoch();
+        let previous_partition_epoch = inner.state.insync.assignment().partition_epoch;
         let (readable, begins) = inner.state.assign(assignment, now);
+        if inner.state.insync.assignment().partition_epoch != previous_partition_epoch {
+            // The ISR decides which followers are idle, and which replicas may serve consumers.
+            self.mark_sessions();
+        }
         if begins {
             self.apply_truncation(inner, Some(previous_epoch), effects);
         }
@@ -790,7 +831,7 @@ impl Partition {
         self.with(|_, _| f())
     }
 
-    /// Whether a delayed fetch is waiting on this partition.
+    /// Whether a delayed fetch or a fetch session of a consumer is registered.
     #[cfg(any(test, feature = "testing"))]
     pub fn is_watched(&self) -> bool {
         !self.fetches.lock().is_empty()

@@ -6,16 +6,21 @@
 //! requests waiting on one partition). Firing only sets flags; the connection resumes the request
 //! on its own thread. A watch is credited with the bytes that became readable and fires when its
 //! request's total reaches the requested minimum, so an append wakes only the requests that it
-//! completes.
+//! completes. A fetch session stays registered between its requests, through its [`ReadyList`].
 //!
 //! Invariant: code that re-checks a condition calls [`Waiter::rearm`] first, so that no event
 //! during the check is lost.
+
+mod ready_list;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::sync::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize};
+use ready_list::Change;
+
+pub use ready_list::{Ready, ReadyList};
 
 /// The polling interval for a woken request that must keep waiting. If a partition's lock was
 /// unavailable because of a stalled disk, the request is not registered there and would never be
@@ -141,10 +146,16 @@ impl FetchWait {
         self.missing_bytes.store(missing_bytes, Ordering::Release);
     }
 
-    /// Credits bytes that became readable. Returns true if the request has enough and must be
-    /// fired.
-    fn credit(&self, bytes: i64) -> bool {
-        self.missing_bytes.fetch_sub(bytes, Ordering::AcqRel) <= bytes
+    /// Adds the request to `fire` if it may be complete after this change.
+    fn note(&self, change: Change, fire: &mut Vec<Arc<Waiter>>) {
+        let fires = match change {
+            Change::Quiet => false,
+            Change::Bytes(bytes) => self.missing_bytes.fetch_sub(bytes, Ordering::AcqRel) <= bytes,
+            Change::Urgent => true,
+        };
+        if fires {
+            fire.push(Arc::clone(&self.waiter));
+        }
     }
 }
 
@@ -254,12 +265,14 @@ impl<'a> LazyWait<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WatchKey(usize);
 
-/// The delayed fetches of one partition, guarded by one of its locks. Registering and removing are
-/// O(1), and an idle partition allocates no memory for them.
+/// The delayed fetches and fetch sessions of one partition, guarded by one of its locks.
+/// Registering and removing a fetch are O(1), and a partition without readers allocates no memory.
 #[derive(Debug, Default)]
 pub struct Watches {
     slots: Vec<Option<Arc<FetchWait>>>,
     free: Vec<usize>,
+    /// The fetch sessions that include the partition, each with its slot number for it.
+    sessions: Vec<(Arc<ReadyList>, u32)>,
 }
 
 impl Watches {
@@ -294,26 +307,57 @@ impl Watches {
         }
     }
 
+    /// Registers a fetch session, unless it is already registered under this slot number.
+    pub fn add_session(&mut self, list: &Arc<ReadyList>, slot: u32) {
+        if self.position_of(list, slot).is_none() {
+            // Most partitions have one or two sessions.
+            self.sessions.reserve_exact(1);
+            self.sessions.push((Arc::clone(list), slot));
+        }
+    }
+
+    pub fn remove_session(&mut self, list: &Arc<ReadyList>, slot: u32) {
+        if let Some(at) = self.position_of(list, slot) {
+            self.sessions.swap_remove(at);
+            self.sessions.shrink_to_fit();
+        }
+    }
+
+    fn position_of(&self, list: &Arc<ReadyList>, slot: u32) -> Option<usize> {
+        self.sessions
+            .iter()
+            .position(|(known, its_slot)| *its_slot == slot && Arc::ptr_eq(known, list))
+    }
+
     /// Credits `bytes` to every watch; those that now have enough are pushed to `fire`, to be
     /// fired by the caller outside the lock.
-    pub fn credit(&self, bytes: u64, fire: &mut Vec<Arc<Waiter>>) {
+    pub fn credit(&mut self, bytes: u64, fire: &mut Vec<Arc<Waiter>>) {
         let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
-        for wait in self.slots.iter().flatten() {
-            if wait.credit(bytes) {
-                fire.push(Arc::clone(&wait.waiter));
-            }
-        }
+        self.note(Change::Bytes(bytes), fire);
     }
 
     /// Adds every watch to `fire`, because the leadership, log start offset or availability
     /// changed.
-    pub fn fire_all(&self, fire: &mut Vec<Arc<Waiter>>) {
-        let waits = self.slots.iter().flatten();
-        fire.extend(waits.map(|wait| Arc::clone(&wait.waiter)));
+    pub fn fire_all(&mut self, fire: &mut Vec<Arc<Waiter>>) {
+        self.note(Change::Urgent, fire);
+    }
+
+    /// Puts the partition on the ready list of every session, and wakes no fetch.
+    pub fn mark_sessions(&mut self) {
+        self.note(Change::Quiet, &mut Vec::new());
+    }
+
+    #[inline]
+    fn note(&mut self, change: Change, fire: &mut Vec<Arc<Waiter>>) {
+        for wait in self.slots.iter().flatten() {
+            wait.note(change, fire);
+        }
+        self.sessions
+            .retain(|(list, slot)| list.note(*slot, change, fire));
     }
 
     pub fn is_empty(&self) -> bool {
-        self.slots.len() == self.free.len()
+        self.slots.len() == self.free.len() && self.sessions.is_empty()
     }
 }
 

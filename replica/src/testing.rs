@@ -209,6 +209,12 @@ impl TestReplicas {
         self.replicas.metadata.image()
     }
 
+    /// Returns how often any partition has been locked so far.
+    pub fn partition_visits(&self) -> u64 {
+        let visits = &self.replicas.partition_context.visits;
+        visits.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
     pub fn topic_id(&self, name: &str) -> Uuid {
         self.image().topics.by_name(name).unwrap().id.0
     }

@@ -10,7 +10,8 @@ use ottla_replica::manager::ReplicaManager;
 use ottla_replica::metadata::MetadataCache;
 use ottla_replica::partition::map::PartitionMap;
 use ottla_replica::task::{self, Task};
-use std::sync::Arc;
+use parking_lot::Mutex;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use ottla_config::InternalTopic;
@@ -19,7 +20,7 @@ use ottla_controller::command::{
     AlterPartitions, LogEnd, LogEnds, NodeChange, Reassignment, ReplicaEnd,
 };
 use ottla_controller::decide::FactorChange;
-use ottla_controller::image::PartitionImage;
+use ottla_controller::image::{PartitionImage, TopicImage};
 use ottla_controller::version::Level;
 use ottla_controller::{Command, CommandReply, MetadataImage};
 use ottla_coordinator::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
@@ -47,6 +48,14 @@ pub(crate) struct Parts {
     isr_changes: Arc<IsrChanges>,
     log_dirs: Arc<LogDirs>,
     controller: Arc<dyn ControllerHandle>,
+    unsettled: Mutex<Unsettled>,
+}
+
+/// The partitions of a metadata image that have no leader or are being reassigned.
+#[derive(Default)]
+struct Unsettled {
+    image: Weak<MetadataImage>,
+    keys: Vec<(TopicId, i32)>,
 }
 
 impl Parts {
@@ -59,7 +68,31 @@ impl Parts {
             isr_changes: Arc::clone(&replicas.isr_changes),
             log_dirs: Arc::clone(&replicas.log_dirs),
             controller: Arc::clone(controller),
+            unsettled: Mutex::default(),
         }
+    }
+
+    /// Returns the partitions that have no leader or are being reassigned. Only the first call for
+    /// an image looks at all its partitions.
+    fn unsettled<'a>(
+        &self,
+        image: &'a Arc<MetadataImage>,
+    ) -> Vec<(&'a TopicImage, i32, &'a PartitionImage)> {
+        let mut known = self.unsettled.lock();
+        if known.image.as_ptr() != Arc::as_ptr(image) {
+            known.image = Arc::downgrade(image);
+            known.keys.clear();
+            for topic in image.topics.all() {
+                let all = (0i32..).zip(&topic.partitions);
+                let found = all.filter(|(_, p)| p.leader == BrokerId::NONE || p.is_reassigning());
+                known.keys.extend(found.map(|(index, _)| (topic.id, index)));
+            }
+        }
+        let found = known.keys.iter().filter_map(|&(id, index)| {
+            let topic = image.topics.by_id(id)?;
+            Some((&**topic, index, topic.partition(index)?))
+        });
+        found.collect()
     }
 }
 
@@ -105,10 +138,9 @@ pub(crate) fn preferred_election_task(parts: Parts) -> impl Task {
 }
 
 /// Submits the pending ISR changes (shrink or expand) of this broker's partitions to the
-/// controller. If `all` is set, every partition is checked, so that the ISR also shrinks when a
-/// follower has stopped fetching.
-fn propose_isr(parts: &Parts, all: bool, now: Instant) {
-    let mut changes = parts.isr_changes.take(all, now);
+/// controller. The periodic check also shrinks the ISR when a follower has stopped fetching.
+fn propose_isr(parts: &Parts, is_periodic: bool, now: Instant) {
+    let mut changes = parts.isr_changes.take(is_periodic, now);
     let image = parts.metadata.image();
     let Some(own) = image.brokers.get(parts.node_id) else {
         return;
@@ -137,11 +169,11 @@ fn propose_isr(parts: &Parts, all: bool, now: Instant) {
 /// committed records, and the log ends of partitions without a leader. They are repeated until the
 /// metadata reflects them.
 fn reports_of_logs(parts: &Parts) -> Vec<Command> {
-    let doubted = isr_changes::doubted(&parts.partitions);
+    let doubted = parts.isr_changes.doubted();
     let doubts = [Trust::Suspect, Trust::Unproven]
         .into_iter()
         .flat_map(|trust| {
-            let such = doubted.iter().filter(|(_, its)| *its == trust);
+            let such = doubted.iter().filter(|(_, its)| **its == trust);
             let keys: Vec<_> = such.map(|(key, _)| *key).collect();
             let commands = keys.chunks(PARTITIONS_MAX).map(|some| Command::DoubtLogs {
                 broker_id: parts.node_id,
@@ -177,36 +209,32 @@ fn log_ends(parts: &Parts) -> Vec<LogEnds> {
     let Some(own) = image.brokers.get(parts.node_id) else {
         return ends;
     };
-    for topic in image.topics.all() {
-        for (index, p) in (0i32..)
-            .zip(&topic.partitions)
-            .filter(|(_, p)| p.leader == BrokerId::NONE)
-        {
-            let Some(replica) = parts.partitions.get(&topic.name, index) else {
-                continue;
-            };
-            let from = replica.end_for_comparison();
-            let log = from.map(|from| LogEnd {
-                start_offset: from.log_start_offset,
-                last_epoch: from.last_epoch,
-                end_offset: from.offset,
-            });
-            ends.push(LogEnds {
-                topic_id: replica.topic_id,
-                partition: index,
-                // Report the replica's own leader epoch, because it may still be fetching in an
-                // earlier epoch than the metadata's.
-                leader_epoch: from.map_or(p.leader_epoch, |from| from.leader_epoch),
-                replicas: vec![ReplicaEnd {
-                    broker_id: own.id,
-                    broker_epoch: own.epoch,
-                    log,
-                    is_intact: replica.trust() != Trust::Suspect,
-                }],
-                is_overdue: false,
-                waited: Duration::ZERO,
-            });
-        }
+    let unsettled = parts.unsettled(&image).into_iter();
+    for (topic, index, p) in unsettled.filter(|(.., p)| p.leader == BrokerId::NONE) {
+        let Some(replica) = parts.partitions.get(&topic.name, index) else {
+            continue;
+        };
+        let from = replica.end_for_comparison();
+        let log = from.map(|from| LogEnd {
+            start_offset: from.log_start_offset,
+            last_epoch: from.last_epoch,
+            end_offset: from.offset,
+        });
+        ends.push(LogEnds {
+            topic_id: replica.topic_id,
+            partition: index,
+            // Report the replica's own leader epoch, because it may still be fetching in an
+            // earlier epoch than the metadata's.
+            leader_epoch: from.map_or(p.leader_epoch, |from| from.leader_epoch),
+            replicas: vec![ReplicaEnd {
+                broker_id: own.id,
+                broker_epoch: own.epoch,
+                log,
+                is_intact: replica.trust() != Trust::Suspect,
+            }],
+            is_overdue: false,
+            waited: Duration::ZERO,
+        });
     }
     ends
 }

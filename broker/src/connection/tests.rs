@@ -29,6 +29,7 @@ mod in_flight;
 mod opening;
 mod schedules;
 mod schemas;
+mod sessions;
 mod timeouts;
 mod wire_rules;
 

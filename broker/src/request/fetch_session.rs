@@ -1,12 +1,13 @@
 //! Incremental fetch sessions (KIP-227). A consumer that polls many partitions sends only the
 //! partitions that changed, and the response contains only those that changed.
 //!
-//! A session is an ordered list of partitions with the state last sent to the client. Partitions
-//! that returned records move to the end, so that all are served in turn even with a small response
-//! limit. The cache is bounded: a session can be evicted after two idle minutes, or in favour of a
-//! more valuable one (a follower's first, then a larger one). The module is deterministic: the
-//! caller supplies the time and the random ids. The global lock covers lookups, and a session's own
-//! lock covers its updates.
+//! This file is the cache of sessions, and `fetch_session/session.rs` is one session. The cache is
+//! bounded: a session can be evicted after two idle minutes, or in favour of a more valuable one (a
+//! follower's first, then a larger one). The module is deterministic: the caller supplies the time
+//! and the random ids. A request of an existing session takes the cache's lock only for a shared
+//! lookup, and does all else under the session's own locks.
+
+mod session;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,11 +16,14 @@ use std::time::{Duration, Instant};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::fetch_view::FetchRequest;
 use ottla_protocol::types::{LeaderEpoch, Offset};
-use ottla_security::Principal;
-use parking_lot::Mutex;
+use ottla_security::acl::Acls;
+use ottla_security::{Identity, Principal};
+use parking_lot::{Mutex, RwLock};
 
 use ottla_replica::metadata::TopicKey;
-use ottla_replica::partition::Partition;
+use ottla_replica::partition::{Follower, Isolation, Partition};
+use ottla_replica::purgatory::{FetchWait, ReadyList};
+use session::Session;
 
 /// The first Fetch version that identifies topics by id.
 const TOPIC_ID_FROM: i16 = 13;
@@ -42,8 +46,8 @@ pub struct Target {
     /// The local partition, cached for the lifetime of the session. It is looked up again if it has
     /// been closed.
     pub hosted: Option<Arc<Partition>>,
-    /// The position in the session's partition order. Unused without a session.
-    place: u64,
+    /// The number of the session's entry for the partition. Unused without a session.
+    slot: u32,
     /// The state last sent to the client, or `None` before the first response.
     told: Option<SentState>,
 }
@@ -90,153 +94,229 @@ impl From<&PartitionState> for SentState {
     }
 }
 
-/// A client's fetch session.
-#[derive(Debug, Default)]
-struct Session {
-    /// The session epoch that the next request must carry.
-    next_epoch: i32,
-    uses_topic_ids: bool,
-    /// The partitions keyed by position, which is the order in which they are served.
-    partitions: BTreeMap<u64, Target>,
-    places: BTreeMap<(TopicKey, i32), u64>,
-    places_made: u64,
+/// What a request has found in one of its partitions.
+#[derive(Debug, Clone, Copy)]
+pub struct Visit {
+    pub said: PartitionState,
+    /// The partition's leader epoch, if the reader is at the end of what it may read. Another read
+    /// would then find the same until the partition changes.
+    pub idle_in: Option<LeaderEpoch>,
+}
+
+/// Everything outside a partition that decides what a read of it returns. If it differs from that
+/// of the previous request, a session visits all its partitions.
+#[derive(Clone)]
+pub struct Reader {
+    pub isolation: Isolation,
+    /// Whether a follower may serve this consumer.
+    pub allows_follower: bool,
+    /// Set if the topics are authorized one by one.
+    pub rights: Option<Rights>,
+    /// Whether this is a consumer and the broker's lease has lapsed. A partition may then begin to
+    /// refuse reads at any time.
+    pub lacks_lease: bool,
+}
+
+/// The inputs of a fetch's authorization.
+#[derive(Clone)]
+pub struct Rights {
+    pub who: Arc<Identity>,
+    pub acls: Arc<Acls>,
+    /// Changes when a topic id may have got another name.
+    pub topics_version: u64,
+}
+
+impl Reader {
+    fn follower(&self) -> Option<Follower> {
+        match self.isolation {
+            Isolation::Follower(follower) => Some(follower),
+            _ => None,
+        }
+    }
+
+    /// Whether both are the same incarnation of a follower, or consumers of the same isolation.
+    fn is_same_kind(&self, other: &Reader) -> bool {
+        match (self.follower(), other.follower()) {
+            (Some(a), Some(b)) => a.id == b.id && a.epoch == b.epoch,
+            _ => self.isolation == other.isolation,
+        }
+    }
+
+    /// Whether a partition that was idle for `previous` is idle for this reader too.
+    fn sees_the_same_as(&self, previous: &Reader) -> bool {
+        let has_same_rights = match (&self.rights, &previous.rights) {
+            (Some(a), Some(b)) => {
+                Arc::ptr_eq(&a.acls, &b.acls)
+                    && a.topics_version == b.topics_version
+                    && a.who == b.who
+            }
+            (a, b) => a.is_none() && b.is_none(),
+        };
+        has_same_rights
+            && self.is_same_kind(previous)
+            && self.allows_follower == previous.allows_follower
+            && !self.lacks_lease
+    }
+}
+
+/// The parts of a request that change its session.
+pub struct Asked {
+    /// The partitions listed in the request.
+    pub targets: Vec<Target>,
+    /// The partitions to remove from the session.
+    pub forgotten: Vec<(TopicKey, i32)>,
+    pub reader: Reader,
 }
 
 /// The partitions that a fetch request reads, and the session it belongs to.
 #[derive(Debug, Default)]
 pub struct Plan {
+    /// In a session, only the partitions that are not idle.
     pub targets: Vec<Target>,
     /// The session id, or 0 if there is no session.
     pub session_id: i32,
     /// Whether the response includes only partitions that changed.
     pub incremental: bool,
-    session: Option<SharedSession>,
+    session: Option<Arc<CacheEntry>>,
+    /// The request's number within its session.
+    request: u64,
 }
 
-type SharedSession = Arc<Mutex<Session>>;
-
 struct CacheEntry {
-    session: SharedSession,
+    session: Mutex<Session>,
     created: Instant,
-    last_used: Instant,
     /// Whether the session belongs to a follower.
     privileged: bool,
+    /// It has a lock of its own, because the holder of the session's lock may wait for a partition.
+    usage: Mutex<Usage>,
+}
+
+impl std::fmt::Debug for CacheEntry {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("CacheEntry").finish_non_exhaustive()
+    }
+}
+
+struct Usage {
+    last_used: Instant,
     /// The number of partitions as of the session's last request.
     size: usize,
     /// The principal that owns the session. Set only if an authorizer is configured.
     owner: Option<Principal>,
 }
 
+type Slots = BTreeMap<i32, Arc<CacheEntry>>;
+
 /// The fetch session cache of this broker.
 pub struct FetchSessions {
-    slots: Mutex<BTreeMap<i32, CacheEntry>>,
+    /// A removed session is dropped after the lock is released, because it then visits all its
+    /// partitions.
+    slots: RwLock<Slots>,
     slots_max: usize,
 }
 
 impl FetchSessions {
     pub fn new(slots_max: usize) -> FetchSessions {
         FetchSessions {
-            slots: Mutex::new(BTreeMap::new()),
+            slots: RwLock::new(BTreeMap::new()),
             slots_max,
         }
     }
 
     pub fn len(&self) -> usize {
-        self.slots.lock().len()
+        self.slots.read().len()
     }
 
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
+    fn get(&self, id: i32) -> Option<Arc<CacheEntry>> {
+        self.slots.read().get(&id).cloned()
+    }
+
+    fn close(&self, id: i32) {
+        let closed = self.slots.write().remove(&id);
+        drop(closed);
+    }
+
     /// Binds the session to the first principal that claims it. Returns false if it belongs to a
     /// different principal.
     pub(crate) fn claim(&self, id: i32, who: &Principal) -> bool {
-        let mut slots = self.slots.lock();
-        slots
-            .get_mut(&id)
-            .is_none_or(|slot| slot.owner.get_or_insert_with(|| who.clone()) == who)
+        let Some(entry) = self.get(id) else {
+            return true;
+        };
+        let mut usage = entry.usage.lock();
+        usage.owner.get_or_insert_with(|| who.clone()) == who
     }
 
-    /// Determines which partitions a request reads. `asked` holds the partitions listed in the
-    /// request, `forgotten` those to remove from its session, and `random` generates session ids.
-    /// An error applies to the whole request.
+    /// Determines which partitions a request reads. `random` generates session ids. An error
+    /// applies to the whole request.
     pub fn plan(
         &self,
         request: &FetchRequest,
         version: i16,
-        asked: Vec<Target>,
-        forgotten: &[(TopicKey, i32)],
+        asked: Asked,
         now: Instant,
         random: impl FnMut() -> i32,
     ) -> Result<Plan, ErrorCode> {
+        let uses_topic_ids = version >= TOPIC_ID_FROM;
         match request.session_epoch {
             INITIAL_EPOCH | FINAL_EPOCH => {
                 if request.session_id != 0 {
-                    self.slots.lock().remove(&request.session_id);
+                    self.close(request.session_id);
                 }
-                if request.session_epoch == FINAL_EPOCH || asked.is_empty() {
-                    return Ok(Plan {
-                        targets: asked,
-                        ..Plan::default()
-                    });
+                if request.session_epoch == FINAL_EPOCH || asked.targets.is_empty() {
+                    return Ok(Plan::without_session(asked.targets));
                 }
                 let privileged = request.replica_id.0 >= 0;
-                Ok(self.create(asked, version >= TOPIC_ID_FROM, privileged, now, random))
+                Ok(self.create(asked, uses_topic_ids, privileged, now, random))
             }
-            epoch => {
-                let id = request.session_id;
-                self.continue_session(id, epoch, version, asked, forgotten, now)
-            }
+            epoch => self.continue_session(request.session_id, epoch, uses_topic_ids, asked, now),
         }
     }
 
     fn create(
         &self,
-        targets: Vec<Target>,
+        mut asked: Asked,
         uses_topic_ids: bool,
         privileged: bool,
         now: Instant,
         mut random: impl FnMut() -> i32,
     ) -> Plan {
-        let mut slots = self.slots.lock();
-        if slots.len() >= self.slots_max && !evict(&mut slots, privileged, targets.len(), now) {
-            return Plan {
-                targets,
-                ..Plan::default()
-            };
-        }
-        let mut session = Session {
-            next_epoch: 1,
-            uses_topic_ids,
-            ..Session::default()
-        };
-        for target in targets {
-            session.put(target);
+        let size = asked.targets.len();
+        let entry = Arc::new(CacheEntry {
+            session: Mutex::new(Session::new(uses_topic_ids, asked.reader.clone())),
+            created: now,
+            privileged,
+            usage: Mutex::new(Usage {
+                last_used: now,
+                size,
+                owner: None,
+            }),
+        });
+        let mut slots = self.slots.write();
+        let is_full = slots.len() >= self.slots_max;
+        let evicted = is_full.then(|| evict(&mut slots, privileged, size, now));
+        if matches!(evicted, Some(None)) {
+            return Plan::without_session(asked.targets);
         }
         let id = std::iter::repeat_with(|| random().unsigned_abs() as i32 & i32::MAX)
             .find(|id| *id != 0 && !slots.contains_key(id))
             .unwrap_or(0);
-        let targets = session.targets();
-        let size = targets.len();
-        let session = Arc::new(Mutex::new(session));
-        let shared = Arc::clone(&session);
-        slots.insert(
-            id,
-            CacheEntry {
-                session,
-                created: now,
-                last_used: now,
-                privileged,
-                size,
-                owner: None,
-            },
-        );
+        slots.insert(id, Arc::clone(&entry));
+        drop(slots);
+        drop(evicted);
+        // A full fetch has nothing to forget.
+        asked.forgotten.clear();
+        let (request, targets) = entry.session.lock().begin(asked);
+        entry.usage.lock().size = targets.len();
         Plan {
             targets,
             session_id: id,
             incremental: false,
-            session: Some(shared),
+            session: Some(entry),
+            request,
         }
     }
 
@@ -244,121 +324,83 @@ impl FetchSessions {
         &self,
         id: i32,
         epoch: i32,
-        version: i16,
-        asked: Vec<Target>,
-        forgotten: &[(TopicKey, i32)],
+        uses_topic_ids: bool,
+        asked: Asked,
         now: Instant,
     ) -> Result<Plan, ErrorCode> {
-        let shared = {
-            let mut slots = self.slots.lock();
-            let slot = slots
-                .get_mut(&id)
-                .ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
-            slot.last_used = now;
-            Arc::clone(&slot.session)
-        };
-        let mut session = shared.lock();
-        if session.uses_topic_ids != (version >= TOPIC_ID_FROM) {
+        let entry = self.get(id).ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
+        entry.usage.lock().last_used = now;
+        let mut session = entry.session.lock();
+        if session.uses_topic_ids != uses_topic_ids {
             return Err(ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR);
         }
         if epoch != session.next_epoch {
             return Err(ErrorCode::INVALID_FETCH_SESSION_EPOCH);
         }
-        for target in asked {
-            session.put(target);
-        }
-        for key in forgotten {
-            session.forget(key);
-        }
         session.next_epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
-        let targets = session.targets();
+        let (request, targets) = session.begin(asked);
+        let size = session.size();
         drop(session);
-        let mut slots = self.slots.lock();
-        if targets.is_empty() {
-            slots.remove(&id);
+        if size == 0 {
+            self.close(id);
             return Ok(Plan::default());
         }
-        if let Some(slot) = slots.get_mut(&id) {
-            slot.size = targets.len();
-        }
+        entry.usage.lock().size = size;
         Ok(Plan {
             targets,
             session_id: id,
             incremental: true,
-            session: Some(shared),
+            session: Some(entry),
+            request,
         })
     }
 }
 
 impl Plan {
-    /// Records the state sent to the client for the target at `index`, and moves the target to the
-    /// end of the order if it returned records.
-    pub fn told(&self, index: usize, said: &PartitionState) {
-        let (Some(session), Some(target)) = (&self.session, self.targets.get(index)) else {
-            return;
-        };
-        session.lock().told(target, said);
+    fn without_session(targets: Vec<Target>) -> Plan {
+        Plan {
+            targets,
+            ..Plan::default()
+        }
     }
 
     /// Whether the request has a fetch session.
     pub fn has_session(&self) -> bool {
         self.session.is_some()
     }
-}
 
-impl Session {
-    /// Adds a partition at the end of the order, or updates the fetch parameters of an existing
-    /// one.
-    fn put(&mut self, target: Target) {
-        let key = (target.topic.clone(), target.partition);
-        if let Some(known) = self
-            .places
-            .get(&key)
-            .and_then(|place| self.partitions.get_mut(place))
-        {
-            known.offset = target.offset;
-            known.max_bytes = target.max_bytes;
-            known.current_leader_epoch = target.current_leader_epoch;
-            known.last_fetched_epoch = target.last_fetched_epoch;
-
-            known.hosted = target.hosted.or_else(|| known.hosted.take());
-            return;
-        }
-        let place = self.next_place();
-        self.places.insert(key, place);
-        self.partitions.insert(place, Target { place, ..target });
-    }
-
-    fn next_place(&mut self) -> u64 {
-        self.places_made += 1;
-        self.places_made
-    }
-
-    fn forget(&mut self, key: &(TopicKey, i32)) {
-        if let Some(place) = self.places.remove(key) {
-            self.partitions.remove(&place);
+    /// Sets the local partition of the target at `index`, which must not have been read yet, and
+    /// registers the session with it.
+    pub fn set_hosted(&mut self, index: usize, partition: &Arc<Partition>) {
+        let target = &mut self.targets[index];
+        target.hosted = Some(Arc::clone(partition));
+        if let Some(entry) = &self.session {
+            let mut session = entry.session.lock();
+            session.set_hosted(self.request, target.slot, partition);
         }
     }
 
-    fn targets(&self) -> Vec<Target> {
-        self.partitions.values().cloned().collect()
+    /// Adds the session's idle partitions that have changed to the end of the targets, and returns
+    /// the indexes of the other targets that have changed. Returns `None` if there is no session,
+    /// or if it has received a later request.
+    pub fn take_changed(&mut self) -> Option<Vec<usize>> {
+        let mut session = self.session.as_ref()?.session.lock();
+        session.take_changed(self.request, &mut self.targets)
     }
 
-    fn told(&mut self, target: &Target, said: &PartitionState) {
-        let key = (target.topic.clone(), target.partition);
-        let Some(&place) = self.places.get(&key) else {
-            return;
-        };
-        let Some(mut known) = self.partitions.remove(&place) else {
-            return;
-        };
-        known.told = Some(SentState::from(said));
-        known.hosted = target.hosted.clone();
-        if said.has_records {
-            known.place = self.next_place();
-            self.places.insert(key, known.place);
+    /// Makes changes of the session's partitions wake this fetch, until the caller unparks it from
+    /// the returned list. Returns `None` if there is no session.
+    pub fn park(&self, wait: &Arc<FetchWait>) -> Option<Arc<ReadyList>> {
+        let session = self.session.as_ref()?.session.lock();
+        Some(session.park(self.request, wait))
+    }
+
+    /// Records what the response says, given one visit for each target.
+    pub fn finish(&self, visits: impl Iterator<Item = Visit>) {
+        if let Some(entry) = &self.session {
+            let mut session = entry.session.lock();
+            session.finish(self.request, self.targets.iter().zip(visits));
         }
-        self.partitions.insert(known.place, known);
     }
 }
 
@@ -372,35 +414,35 @@ impl Target {
             current_leader_epoch: LeaderEpoch::NONE,
             last_fetched_epoch: LeaderEpoch::NONE,
             hosted: None,
-            place: 0,
+            slot: 0,
             told: None,
         }
     }
 }
 
-/// Evicts a session to make room for one with the given privilege and size. Returns false if every
-/// existing session is more valuable.
+/// Evicts a session to make room for one with the given privilege and size, and returns it. Returns
+/// `None` if every existing session is more valuable.
 fn evict(
-    slots: &mut BTreeMap<i32, CacheEntry>,
+    slots: &mut Slots,
     privileged: bool,
     size: usize,
     now: Instant,
-) -> bool {
-    let idle = |slot: &CacheEntry| now.saturating_duration_since(slot.last_used) > EVICTION_IDLE;
-    let old = |slot: &CacheEntry| now.saturating_duration_since(slot.created) > EVICTION_IDLE;
-    let stale = slots
+) -> Option<Arc<CacheEntry>> {
+    let is_old = |at: Instant| now.saturating_duration_since(at) > EVICTION_IDLE;
+    let stalest = slots
         .iter()
-        .filter(|(_, slot)| idle(slot))
-        .min_by_key(|(_, slot)| slot.last_used);
-    let victim = stale.map(|(id, _)| *id).or_else(|| {
-        let least = slots
+        .map(|(id, slot)| (slot.usage.lock().last_used, *id))
+        .min();
+    let stale = stalest.filter(|(last_used, _)| is_old(*last_used));
+    let victim = stale.map(|(_, id)| id).or_else(|| {
+        let (is_privileged, its_size, id) = slots
             .iter()
-            .filter(|(_, slot)| old(slot) || (privileged && !slot.privileged))
-            .min_by_key(|(id, slot)| (slot.privileged, slot.size, **id));
-        let (id, slot) = least?;
-        ((slot.privileged, slot.size) <= (privileged, size)).then_some(*id)
+            .filter(|(_, slot)| is_old(slot.created) || (privileged && !slot.privileged))
+            .map(|(id, slot)| (slot.privileged, slot.usage.lock().size, *id))
+            .min()?;
+        ((is_privileged, its_size) <= (privileged, size)).then_some(id)
     });
-    victim.is_some_and(|id| slots.remove(&id).is_some())
+    slots.remove(&victim?)
 }
 
 #[cfg(test)]

@@ -6,6 +6,9 @@
 //! in the metadata plus those that are proposed. It does not advance while the ISR is smaller than
 //! `min.insync.replicas`. A partition with a single replica has no followers to wait for.
 //!
+//! The fetches of a follower at the log end do not visit the partition, which reads their times
+//! from the clock of the follower's session (`replica/src/partition/fetch_clock.rs`).
+//!
 //! Delayed fetches are credited in bytes, so the ends of the batches above the high watermark are
 //! kept as both offset and byte position. If there are very many, only some are kept, which merely
 //! wakes a delayed fetch a little early or late.
@@ -19,6 +22,7 @@ use ottla_controller::record::{BrokerEpoch, DeletedRecords, LogTruncation, Parti
 use ottla_controller::tier::TierState;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 
+use super::fetch_clock::{FetchClock, FetchTimes, SILENCE};
 use super::state::Position;
 use crate::trust::Trust;
 
@@ -102,32 +106,53 @@ pub struct LagLimits {
     pub behind: Duration,
 }
 
-/// A gap between fetches that counts as silence. It is longer than the default fetch wait, and
-/// shorter than the time needed to replace a leader.
-const SILENCE: Duration = Duration::from_millis(750);
 /// Compaction waits for a follower that has made progress within this time. It must exceed
 /// `COPY_PAUSE_MAX` in `fetcher.rs`, the time for which followers rely on this.
 const COPY_HOLD: Duration = Duration::from_secs(15);
-const DOUBT: Duration = Duration::from_millis(200);
 
 /// The state of a follower, as derived from its fetches.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 struct FollowerState {
     /// The broker epoch in its fetches.
     epoch: BrokerEpoch,
+    /// The offset that it is credited with.
     end: Offset,
-    fetched_at: Instant,
+    /// The times of the fetches that have visited this partition; see [`FollowerState::times`].
+    visited: FetchTimes,
+    /// The clock of its fetch session. It is set only while `end` is the leader's log end offset.
+    clock: Option<Arc<FetchClock>>,
     /// The time of its first fetch at `end`.
     moved_at: Instant,
-    /// The last time at which it is known to have followed this leader. A fetch that arrives after
-    /// a silence may have waited in a socket while this broker was paused and replaced, so fetches
-    /// prove nothing until `doubted_until`.
-    followed_at: Instant,
-    doubted_until: Instant,
-    /// The last time at which it was caught up with the leader's log end.
-    caught_up_at: Instant,
+    /// The last time at which a visit found it caught up with the leader's log end.
+    found_caught_up_at: Instant,
     /// The leader's log end offset at the follower's last fetch.
     leader_end_at_fetch: Offset,
+}
+
+impl FollowerState {
+    /// Returns the times of its fetches, including those that had no need to visit this partition.
+    fn times(&self) -> FetchTimes {
+        let of_session = self.clock.as_ref().map(|clock| clock.times());
+        let later = of_session.filter(|times| times.fetched_at > self.visited.fetched_at);
+        later.unwrap_or(self.visited)
+    }
+
+    /// Returns the last time at which it was caught up with the leader's log end.
+    fn caught_up_at(&self) -> Instant {
+        match self.clock {
+            Some(_) => self.times().fetched_at,
+            None => self.found_caught_up_at,
+        }
+    }
+
+    /// Keeps what the session's clock has proved so far, and stops using the clock.
+    fn detach_clock(&mut self) {
+        if self.clock.is_some() {
+            self.visited = self.times();
+            self.found_caught_up_at = self.visited.fetched_at;
+            self.clock = None;
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -239,6 +264,7 @@ impl InSync {
 
     /// Records the end position of an appended batch.
     pub(super) fn appended(&mut self, end: Position) {
+        self.detach_clocks();
         if !self.is_replicated() {
             return;
         }
@@ -253,6 +279,7 @@ impl InSync {
     }
 
     pub(super) fn truncated(&mut self, end: Offset) {
+        self.detach_clocks();
         self.ends.retain(|known| known.offset <= end);
     }
 
@@ -303,36 +330,94 @@ impl InSync {
         if id == self.assignment.me || !self.assignment.replicas.contains(&id) {
             return;
         }
-        let before = self.followers.get(&id).filter(|known| known.epoch == epoch);
-        let caught_up_at = match before {
-            _ if end >= log_end => now,
+        let known = self.followers.get_mut(&id);
+        let Some(known) = known.filter(|known| known.epoch == epoch) else {
+            let behind_since = self.led_since.filter(|_| end < log_end);
+            let first = FollowerState {
+                epoch,
+                end,
+                visited: FetchTimes::first(now),
+                clock: None,
+                moved_at: now,
+                found_caught_up_at: behind_since.unwrap_or(now),
+                leader_end_at_fetch: log_end,
+            };
+            self.followers.insert(id, first);
+            return;
+        };
+        if end != known.end {
+            known.detach_clock();
+            known.end = end;
+            known.moved_at = now;
+        }
+        let before = known.times();
+        if end >= log_end {
+            known.found_caught_up_at = now;
+        } else if end >= known.leader_end_at_fetch {
             // The follower has reached the leader's log end as of its previous fetch.
-            Some(before) if end >= before.leader_end_at_fetch => {
-                before.fetched_at.max(before.caught_up_at)
-            }
-            Some(before) => before.caught_up_at,
-            None => self.led_since.unwrap_or(now),
+            known.found_caught_up_at = known.found_caught_up_at.max(before.fetched_at);
+        }
+        known.visited = before.next(now);
+        known.leader_end_at_fetch = log_end;
+    }
+
+    /// Returns the clock of the session whose requests count as the follower's fetches.
+    pub(super) fn clock_of(&self, follower: BrokerId) -> Option<&Arc<FetchClock>> {
+        self.followers.get(&follower)?.clock.as_ref()
+    }
+
+    /// Starts to use the clock of a follower's session. Returns false unless the follower is in the
+    /// ISR and at `log_end`. A follower outside the ISR must keep visiting, so that it can join.
+    pub(super) fn attach_clock(
+        &mut self,
+        follower: &super::Follower,
+        clock: &Arc<FetchClock>,
+        log_end: Offset,
+    ) -> bool {
+        let Some(known) = self.followers.get_mut(&follower.id) else {
+            return false;
         };
-        let (followed_at, doubted_until) = match before {
-            Some(before) if now > before.fetched_at + SILENCE => (before.fetched_at, now + DOUBT),
-            Some(before) if now < before.doubted_until => {
-                (before.followed_at, before.doubted_until)
-            }
-            _ => (now, now),
-        };
-        let follower = FollowerState {
-            followed_at,
-            doubted_until,
-            epoch,
-            end,
-            fetched_at: now,
-            moved_at: before
-                .filter(|one| one.end == end)
-                .map_or(now, |one| one.moved_at),
-            caught_up_at,
-            leader_end_at_fetch: log_end,
-        };
-        self.followers.insert(id, follower);
+        // A new session does not know of the silence that came before it.
+        let is_idle = self.assignment.isr.contains(&follower.id)
+            && known.epoch == follower.epoch
+            && known.end == log_end
+            && known.leader_end_at_fetch == log_end
+            && clock.times().has_doubts_of(&known.times());
+        if is_idle {
+            known.detach_clock();
+            known.clock = Some(Arc::clone(clock));
+        }
+        is_idle
+    }
+
+    /// Stops using this clock for the follower. Another session's clock stays.
+    pub(super) fn detach_clock(&mut self, follower: BrokerId, clock: &Arc<FetchClock>) {
+        if let Some(known) = self.followers.get_mut(&follower)
+            && known
+                .clock
+                .as_ref()
+                .is_some_and(|its| Arc::ptr_eq(its, clock))
+        {
+            known.detach_clock();
+        }
+    }
+
+    /// Stops using all clocks, because the log end offset has changed.
+    fn detach_clocks(&mut self) {
+        for known in self.followers.values_mut() {
+            known.detach_clock();
+        }
+    }
+
+    /// Whether [`InSync::maybe_shrink_or_expand_isr`] may have something to do although no follower
+    /// joins the ISR and no session falls silent.
+    pub(super) fn needs_check(&self) -> bool {
+        let is_idle = |id: &BrokerId| self.clock_of(*id).is_some_and(|clock| !clock.is_silent());
+        let may_clear_elr = !self.assignment.elr.is_empty() && self.has_min_isr();
+        self.proposed.is_some()
+            || self.unanswered.is_some()
+            || (self.assignment.is_led_here()
+                && (may_clear_elr || !self.in_sync_followers().all(is_idle)))
     }
 
     /// Whether the ISR can be expanded with this follower: it has reached both the high watermark
@@ -386,7 +471,7 @@ impl InSync {
             // require a recent fetch.
             let is_fetching = |known: &FollowerState| {
                 Some(&known.epoch) == registrations.get(id)
-                    && now.saturating_duration_since(known.fetched_at) < lag_limits.silent
+                    && now.saturating_duration_since(known.times().fetched_at) < lag_limits.silent
             };
             self.can_expand_isr(*id, high_watermark, began)
                 && self.followers.get(id).is_some_and(is_fetching)
@@ -424,8 +509,8 @@ impl InSync {
         match self.followers.get(&id) {
             _ if id == self.assignment.me => true,
             Some(known) => {
-                since(known.fetched_at) < lag_limits.silent
-                    && since(known.caught_up_at) < lag_limits.behind
+                since(known.times().fetched_at) < lag_limits.silent
+                    && since(known.caught_up_at()) < lag_limits.behind
             }
             None => self
                 .led_since
@@ -463,7 +548,7 @@ impl InSync {
     /// and would stop fetching before it leads.
     pub(super) fn is_followed_within(&self, span: Duration, now: Instant) -> bool {
         let has_fetched =
-            |known: &FollowerState| now.saturating_duration_since(known.followed_at) < span;
+            |known: &FollowerState| now.saturating_duration_since(known.times().followed_at) < span;
         let mut others = self
             .assignment
             .isr
@@ -526,8 +611,8 @@ impl InSync {
         let suitable = in_sync.filter_map(|id| {
             let known = self.followers.get(id)?;
             let has_offset = (*self.log_starts.get(id)?..=known.end).contains(&offset);
-            let is_fetching = now < known.fetched_at + 4 * SILENCE;
-            (has_offset && is_fetching).then_some((known.end, known.caught_up_at, *id))
+            let is_fetching = now < known.times().fetched_at + 4 * SILENCE;
+            (has_offset && is_fetching).then_some((known.end, known.caught_up_at(), *id))
         });
         suitable.max().map(|(.., id)| id)
     }
@@ -539,7 +624,7 @@ impl InSync {
         let lag = |replica: BrokerId| {
             let since = match self.followers.get(&replica) {
                 Some(known) if known.end >= log_end => now,
-                Some(known) => known.caught_up_at,
+                Some(known) => known.caught_up_at(),
                 None => self.led_since.unwrap_or(now),
             };
             (replica, now.saturating_duration_since(since))

@@ -18,7 +18,8 @@ use ottla_storage::log::{
 };
 
 use super::{DiskError, Effects, Inner, Partition, PartitionError, copy_of};
-use crate::purgatory::{FetchWait, WatchKey};
+use crate::purgatory::{FetchWait, ReadyList, WatchKey, Watches};
+use crate::sync::Mutex;
 
 /// The maximum number of search attempts without the lock, each of which a concurrent change can
 /// invalidate. After that the search holds the lock.
@@ -129,8 +130,9 @@ pub struct PartitionRead {
     pub aborted: Vec<AbortedTransaction>,
     /// Set if the reader's log diverges from this one: it must truncate to this epoch and offset.
     pub diverging: Option<(LeaderEpoch, Offset)>,
-    /// For a follower or a verbatim copy: the [`AppendTimeMetadata`] of the records, encoded.
-    pub append_metadata: Option<Bytes>,
+    /// For a follower or a verbatim copy: the [`AppendTimeMetadata`] of the records. It is encoded
+    /// only if the result is sent.
+    pub append_metadata: Option<Box<AppendTimeMetadata>>,
     /// Sent with the append-time metadata: the encoded [`ottla_storage::log::Removals`], if there
     /// are any. Boxed because it is rare, and a fetch moves this struct for each partition.
     pub removals: Option<Box<Bytes>>,
@@ -163,7 +165,7 @@ enum ColdWork {
 #[derive(Debug)]
 pub struct Warmed {
     read: Result<Option<LogRead>, ReadError>,
-    append_metadata: Option<Bytes>,
+    append_metadata: Option<Box<AppendTimeMetadata>>,
     stamp: Stamp,
 }
 
@@ -232,7 +234,7 @@ impl Partition {
         let work = match work {
             ColdWork::Log(work) => work,
             ColdWork::Times(timeline, offsets, stamp) => {
-                let append_metadata = Some(timeline.append_metadata(&offsets).encode());
+                let append_metadata = Some(Box::new(timeline.append_metadata(&offsets)));
                 return Warmed {
                     read: Ok(found),
                     append_metadata,
@@ -337,7 +339,12 @@ impl Partition {
         if let Isolation::Follower(follower) = from.isolation {
             let log_end = marks.log_end_offset;
             let insync = &mut inner.state.insync;
+            let had_clock = insync.clock_of(follower.id).is_some();
+            // The follower is credited with the offset from which it reads.
             insync.update_follower_state(&follower, from.offset, log_end);
+            if had_clock && insync.clock_of(follower.id).is_none() {
+                self.follower_fetches.lock().mark_sessions();
+            }
             let readable = inner.state.followers_moved();
             self.became_readable(inner, readable, effects);
             marks = inner.marks()?;
@@ -522,6 +529,23 @@ impl Partition {
         self.follower_fetches.lock().remove(key);
     }
 
+    /// Registers a fetch session of a reader with this isolation, before its first read. From then
+    /// on, every change that the reader could notice puts `slot` on the session's ready list.
+    pub fn watch_session(&self, isolation: Isolation, list: &Arc<ReadyList>, slot: u32) {
+        self.watches(isolation).lock().add_session(list, slot);
+    }
+
+    pub fn unwatch_session(&self, isolation: Isolation, list: &Arc<ReadyList>, slot: u32) {
+        self.watches(isolation).lock().remove_session(list, slot);
+    }
+
+    fn watches(&self, isolation: Isolation) -> &Mutex<Watches> {
+        match isolation {
+            Isolation::Follower(_) => &self.follower_fetches,
+            _ => &self.fetches,
+        }
+    }
+
     /// Whether a follower outside the ISR has caught up, so that the leader should propose an ISR
     /// expansion.
     pub fn can_expand_isr(&self, follower: BrokerId) -> bool {
@@ -534,15 +558,18 @@ impl Partition {
     }
 }
 
-/// The records of a read, the aborted transactions among them, and their encoded append-time
-/// metadata.
-type Records = (LogRead, Vec<AbortedTransaction>, Option<Bytes>);
+/// The records of a read, the aborted transactions among them, and their append-time metadata.
+type Records = (
+    LogRead,
+    Vec<AbortedTransaction>,
+    Option<Box<AppendTimeMetadata>>,
+);
 
-/// Returns the encoded append-time metadata for the records up to `end`, if the reader needs it.
-/// Does no disk I/O for an empty range.
-fn append_metadata(log: &Log, from: &ReadFrom, end: Offset) -> Option<Bytes> {
-    let encoded = || log.timeline().append_metadata(&(from.offset..end)).encode();
-    from.isolation.needs_append_times().then(encoded)
+/// Returns the append-time metadata for the records up to `end`, if the reader needs it. Does no
+/// disk I/O for an empty range.
+fn append_metadata(log: &Log, from: &ReadFrom, end: Offset) -> Option<Box<AppendTimeMetadata>> {
+    let find = || Box::new(log.timeline().append_metadata(&(from.offset..end)));
+    from.isolation.needs_append_times().then(find)
 }
 
 #[inline]
@@ -556,16 +583,11 @@ fn with_append_times(
     log: &Log,
     from: Offset,
     read: LogRead,
-    warmed: Option<Bytes>,
+    warmed: Option<Box<AppendTimeMetadata>>,
 ) -> Result<Records, ColdPart> {
     let timeline = log.timeline();
     let offsets = from..read.next_offset;
-    let resident = || {
-        timeline
-            .append_times_resident(&offsets)
-            .as_ref()
-            .map(AppendTimeMetadata::encode)
-    };
+    let resident = || timeline.append_times_resident(&offsets).map(Box::new);
     match warmed.or_else(resident) {
         Some(append_metadata) => Ok((read, Vec::new(), Some(append_metadata))),
         None => Err(ColdPart {

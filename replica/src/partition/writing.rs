@@ -412,7 +412,7 @@ impl Partition {
     /// Wakes delayed follower fetches, which can read an append immediately.
     pub(super) fn note_append(&self, bytes: u64, effects: &mut Effects) {
         self.appends.fetch_add(1, Ordering::AcqRel);
-        let followers = self.follower_fetches.lock();
+        let mut followers = self.follower_fetches.lock();
         followers.credit(bytes, &mut effects.fetches);
     }
 
@@ -436,12 +436,12 @@ impl Partition {
         if bytes == 0 {
             return;
         }
-        self.changed();
+        self.count_change();
         let high_watermark = inner.state.high_watermark();
         let ended = inner
             .log_mut()
             .map(|log| log.high_watermark_advanced(high_watermark));
-        let fetches = self.fetches.lock();
+        let mut fetches = self.fetches.lock();
         match ended {
             // A transaction marker is small but may make many records readable, so wake all
             // fetches.
@@ -451,6 +451,8 @@ impl Partition {
         drop(fetches);
         if self.context.is_rack_aware {
             self.follower_fetches.lock().fire_all(&mut effects.fetches);
+        } else if inner.state.insync.is_replicated() {
+            self.follower_fetches.lock().mark_sessions();
         }
         while let Some((_, wait)) = inner.produces.pop_front_if(|(at, _)| *at <= high_watermark) {
             effects.produces.push(wait);

@@ -239,7 +239,7 @@ impl Tier {
             let _ = self.read_ahead(of, &root, read.next_offset.0..upper, count);
         }
         read.is_partial = read.size_bytes > 0 && read.next_offset < visible_end;
-        read.append_metadata = (from.isolation == Isolation::Verbatim).then(|| times.encode());
+        read.append_metadata = (from.isolation == Isolation::Verbatim).then(|| Box::new(times));
         Poll::Ready(Ok(read))
     }
 

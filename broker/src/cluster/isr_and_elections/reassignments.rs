@@ -26,23 +26,22 @@ pub(super) fn confirm_isr(parts: &Parts) -> Vec<Command> {
     };
     let with_epoch = |id: &BrokerId| Some((*id, image.brokers.get(*id)?.epoch));
     let mut changes = Vec::new();
-    for topic in image.topics.all() {
-        for (index, p) in (0i32..).zip(&topic.partitions).filter(|(_, p)| waits(p)) {
-            let replica = parts.partitions.get(&topic.name, index);
-            let leads = replica.is_some_and(|replica| {
-                !replica.log_dir().hang.hangs()
-                    && replica.leadership().1 == p.leader_epoch
-                    && replica.is_led_here()
+    let unsettled = parts.unsettled(&image).into_iter();
+    for (topic, index, p) in unsettled.filter(|(.., p)| waits(p)) {
+        let replica = parts.partitions.get(&topic.name, index);
+        let leads = replica.is_some_and(|replica| {
+            !replica.log_dir().hang.hangs()
+                && replica.leadership().1 == p.leader_epoch
+                && replica.is_led_here()
+        });
+        if leads && let Some(isr) = p.isr.iter().map(with_epoch).collect() {
+            changes.push(IsrChange {
+                topic_id: topic.id,
+                partition: index,
+                leader_epoch: p.leader_epoch,
+                partition_epoch: p.partition_epoch,
+                isr,
             });
-            if leads && let Some(isr) = p.isr.iter().map(with_epoch).collect() {
-                changes.push(IsrChange {
-                    topic_id: topic.id,
-                    partition: index,
-                    leader_epoch: p.leader_epoch,
-                    partition_epoch: p.partition_epoch,
-                    isr,
-                });
-            }
         }
     }
     let command = |some: &[IsrChange]| {

@@ -15,14 +15,13 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::fetch_view::FetchRequest;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use ottla_replica::isr_changes::handle_objection;
-use ottla_replica::metadata::TopicKey;
 use ottla_replica::partition::{Follower, Isolation};
 use rand::Rng;
 
 use crate::handlers::records::hosted;
 use crate::handlers::wire::is_reachable;
 use crate::request::context::RequestContext;
-use crate::request::fetch_session::Target;
+use crate::request::fetch_session::{Asked, Reader, Target};
 use crate::request::reply::{Answer, CloseReason, Reply};
 use crate::security::authorize::{self, Requester};
 use answer::Writer;
@@ -46,6 +45,7 @@ pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
             return Reply::Close(CloseReason::BadRequest);
         }
     };
+    let topics_version = ctx.broker.metadata.topics_version();
     let guard = Requester::of(ctx).map(|requester| {
         let as_replica = request.replica_id.0 >= 0 || request.replica_id == DEBUGGING_REPLICA_ID;
         (
@@ -65,12 +65,28 @@ pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
         note_log_starts(ctx, &request, &body, follower.id);
     }
     let is_rack_aware = ctx.broker.config.replication.is_rack_aware;
-    let (asked, forgotten) = translate(ctx, &request, &body);
+    let isolation = match follower {
+        Some(follower) => Isolation::Follower(follower),
+        None if request.is_verbatim => Isolation::Verbatim,
+        None if request.replica_id == DEBUGGING_REPLICA_ID => Isolation::Copy,
+        None => hosted::isolation(request.isolation_level),
+    };
+    let allows_follower =
+        is_rack_aware && ctx.version >= RACK_FROM && request.replica_id == BrokerId::NONE;
+    let reader = Reader {
+        isolation,
+        allows_follower,
+        rights: guard.as_ref().and_then(|(readable, requester)| {
+            authorize::records::rights(requester, *readable, topics_version)
+        }),
+        lacks_lease: follower.is_none() && !ctx.broker.replicas.lease.holds(ctx.now),
+    };
+    let asked = translate(ctx, &request, &body, reader);
     let logs = ctx.broker.logs();
     let random = || logs.rng.lock().random();
     let plan = logs
         .sessions
-        .plan(&request, ctx.version, asked, &forgotten, ctx.now, random);
+        .plan(&request, ctx.version, asked, ctx.now, random);
     let plan = match plan {
         Ok(plan) => plan,
         Err(error) => return Reply::Now(writer.refuse(error)),
@@ -80,17 +96,11 @@ pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
         ctx,
         follower.is_some(),
     ));
-    let isolation = match follower {
-        Some(follower) => Isolation::Follower(follower),
-        None if request.is_verbatim => Isolation::Verbatim,
-        None if request.replica_id == DEBUGGING_REPLICA_ID => Isolation::Copy,
-        None => hosted::isolation(request.isolation_level),
-    };
     let mut pass = FetchState::new(plan, max_bytes, isolation);
     if let Some(follower) = follower {
         pass.throttle = FetchThrottle::new(ctx.broker, follower.id);
         pass.reports_commits = is_rack_aware && pass.plan.incremental;
-    } else if is_rack_aware && ctx.version >= RACK_FROM && request.replica_id == BrokerId::NONE {
+    } else if allows_follower {
         pass.allows_follower = true;
         if !request.is_verbatim {
             pass.rack_brokers = brokers_in_rack(ctx, request.rack_id(&body));
@@ -186,8 +196,9 @@ fn translate(
     ctx: &RequestContext<'_>,
     request: &FetchRequest,
     body: &[u8],
-) -> (Vec<Target>, Vec<(TopicKey, i32)>) {
-    let mut asked = Vec::new();
+    reader: Reader,
+) -> Asked {
+    let mut targets = Vec::new();
     for topic in request.topics() {
         let key = hosted::topic_key(ctx, topic, body);
         for partition in request.partitions(topic) {
@@ -201,7 +212,7 @@ fn translate(
             // In a Fetch request, Kafka treats every negative leader epoch as absent.
             target.current_leader_epoch = partition.current_leader_epoch.max(LeaderEpoch::NONE);
             target.last_fetched_epoch = partition.last_fetched_epoch;
-            asked.push(target);
+            targets.push(target);
         }
     }
     let mut forgotten = Vec::new();
@@ -210,7 +221,11 @@ fn translate(
         let partitions = request.forgotten_partitions(topic);
         forgotten.extend(partitions.iter().map(|&partition| (key.clone(), partition)));
     }
-    (asked, forgotten)
+    Asked {
+        targets,
+        forgotten,
+        reader,
+    }
 }
 
 /// Converts a byte limit, treating negative values as 0.

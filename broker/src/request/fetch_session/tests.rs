@@ -53,8 +53,18 @@ impl World {
             *next_id += 1;
             *next_id
         };
+        let asked = Asked {
+            targets: asked,
+            forgotten: forgotten.to_vec(),
+            reader: Reader {
+                isolation: Isolation::ReadUncommitted,
+                allows_follower: false,
+                rights: None,
+                lacks_lease: false,
+            },
+        };
         self.sessions
-            .plan(request, version, asked, forgotten, self.now, random)
+            .plan(request, version, asked, self.now, random)
     }
 
     fn create(&mut self, partitions: i32) -> i32 {
@@ -70,6 +80,14 @@ fn said(has_records: bool, high_watermark: i64) -> PartitionState {
         high_watermark: Offset(high_watermark),
         log_start_offset: Offset::ZERO,
     }
+}
+
+/// Finishes a request that has found none of its partitions idle.
+fn tell(plan: &Plan, states: [PartitionState; 3]) {
+    plan.finish(states.into_iter().map(|said| Visit {
+        said,
+        idle_in: None,
+    }));
 }
 
 fn order(plan: &Plan) -> Vec<i32> {
@@ -137,7 +155,7 @@ fn epochs_wrap_from_the_largest_to_one() {
     let mut world = World::new(10);
     let id = world.create(1);
     {
-        let slots = world.sessions.slots.lock();
+        let slots = world.sessions.slots.read();
         slots[&id].session.lock().next_epoch = i32::MAX;
     }
     assert!(world.plan(&request(id, i32::MAX), vec![]).is_ok());
@@ -180,9 +198,7 @@ fn only_news_are_told_and_partitions_with_records_move_to_the_end() {
             .all(|target| target.must_include(&said(false, 0))),
         "told nothing yet"
     );
-    plan.told(0, &said(true, 5));
-    plan.told(1, &said(false, 0));
-    plan.told(2, &said(false, 0));
+    tell(&plan, [said(true, 5), said(false, 0), said(false, 0)]);
     let plan = world.plan(&request(id, 2), vec![]).unwrap();
     assert_eq!(order(&plan), [1, 2, 0]);
     assert!(!plan.targets[0].must_include(&said(false, 0)));
@@ -201,7 +217,7 @@ fn only_news_are_told_and_partitions_with_records_move_to_the_end() {
         ..said(false, 0)
     };
     assert!(plan.targets[0].must_include(&error));
-    plan.told(0, &error);
+    tell(&plan, [error, said(false, 0), said(false, 5)]);
     let plan = world.plan(&request(id, 3), vec![]).unwrap();
     assert!(
         plan.targets[0].must_include(&said(false, 0)),
@@ -240,12 +256,12 @@ fn idle_sessions_make_room_and_larger_ones_replace_older_smaller_ones() {
     // `large` was idle for 130 s, `small` for 40 s.
     let third = world.create(3);
     assert_ne!(third, 0);
-    let slots: Vec<i32> = world.sessions.slots.lock().keys().copied().collect();
+    let slots: Vec<i32> = world.sessions.slots.read().keys().copied().collect();
     assert!(!slots.contains(&large) && slots.contains(&small));
     // No session is idle. `small` is older than two minutes and smaller than the new session.
     let fourth = world.create(4);
     assert_ne!(fourth, 0);
-    assert!(!world.sessions.slots.lock().contains_key(&small));
+    assert!(!world.sessions.slots.read().contains_key(&small));
     // Both remaining sessions are too recent to be evicted.
     assert_eq!(world.create(50), 0);
 }
@@ -258,7 +274,7 @@ fn a_follower_takes_the_place_of_a_consumer() {
     follower.replica_id = BrokerId(2);
     let plan = world.plan(&follower, vec![target("t", 0)]).unwrap();
     assert_ne!(plan.session_id, 0);
-    assert!(!world.sessions.slots.lock().contains_key(&consumer));
+    assert!(!world.sessions.slots.read().contains_key(&consumer));
     assert_eq!(
         world.create(99),
         0,

@@ -16,7 +16,7 @@ use ottla_state::query::{self, PartitionQuery, Query, Work};
 use super::right::{FETCH, PAST, PRODUCE, STATES};
 use super::{GuardOutcome, Requester, Right, each, take_refused};
 use crate::observe::leaders;
-use crate::request::fetch_session::Plan;
+use crate::request::fetch_session::{Plan, Rights};
 use crate::security::audit::bounded;
 
 /// Returns the authorization error, if any, for each of `topics`. The batch headers determine
@@ -102,8 +102,23 @@ pub(crate) fn fetch(
     Readable::Nothing
 }
 
-/// Returns the index and error of each unauthorized fetch target. The targets of a fetch session
-/// are checked again on every request, and a new session is bound to the requesting principal.
+/// Returns what the result of [`unreadable`] depends on, if it checks each topic. `topics_version`
+/// must have been read before `requester` was created.
+pub(crate) fn rights(
+    requester: &Requester,
+    readable: Readable,
+    topics_version: u64,
+) -> Option<Rights> {
+    matches!(readable, Readable::ByTopic).then(|| Rights {
+        who: requester.who.clone(),
+        acls: requester.image.acls.clone(),
+        topics_version,
+    })
+}
+
+/// Returns the index and error of each unauthorized fetch target, and binds a new session to the
+/// requesting principal. A session's idle partitions are among the targets whenever the [`rights`]
+/// have changed, so those that join a waiting fetch are authorized too.
 pub(crate) fn unreadable(
     requester: &Requester,
     readable: Readable,

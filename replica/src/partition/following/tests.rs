@@ -131,9 +131,7 @@ fn follow(leader: &Partition, follower: &Partition) -> bool {
     let marks = LeaderOffsets {
         high_watermark: read.marks.high_watermark,
         log_start_offset: read.marks.log_start_offset,
-        append_metadata: read
-            .append_metadata
-            .and_then(|bytes| AppendTimeMetadata::decode(&bytes)),
+        append_metadata: read.append_metadata.map(|metadata| *metadata),
         removals: read.removals.and_then(|bytes| Removals::decode(&bytes)),
     };
     let times = Times { now, now_ms: 1 };

@@ -74,6 +74,7 @@ impl Writer {
 
     /// Builds the response, consuming the read results.
     pub(super) fn write(&self, pass: FetchState) -> Answer {
+        pass.finish();
         let FetchState {
             plan,
             found,
@@ -94,13 +95,7 @@ impl Writer {
             .into_iter()
             .enumerate()
             .filter(|(index, found)| {
-                let session_state = found.session_state();
-                let is_included =
-                    !plan.incremental || plan.targets[*index].must_include(&session_state);
-                if is_included {
-                    plan.told(*index, &session_state);
-                }
-                is_included
+                !plan.incremental || plan.targets[*index].must_include(&found.session_state())
             })
             .collect();
         let targets = &plan.targets;
@@ -133,8 +128,9 @@ impl Writer {
             Found::Read(read) => {
                 self.count(target, &read);
                 let aborted: Vec<AbortedTransaction> = read.aborted.iter().map(aborted).collect();
+                let append_metadata = read.append_metadata.as_ref().map(|it| it.encode());
                 let response = FetchPartitionResponse {
-                    append_metadata: read.append_metadata.as_deref(),
+                    append_metadata: append_metadata.as_deref(),
                     removals: read.removals.as_deref().map(|bytes| &bytes[..]),
                     ..self.read_response(target, &read, &aborted)
                 };

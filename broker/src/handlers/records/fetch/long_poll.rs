@@ -1,14 +1,14 @@
-//! A delayed fetch that waits for `min_bytes`. It registers with every partition it reads. Each
-//! partition reports how many bytes became readable, and the sum determines when the fetch is
-//! retried. While one of its reads is waiting for the disk, the fetch has no timeout, just like a
-//! blocking read.
+//! A delayed fetch that waits for `min_bytes`. It waits on its session's ready list or, without a
+//! session, registers with every partition it reads. Each partition reports how many bytes became
+//! readable, and the sum determines when the fetch is retried. While one of its reads is waiting
+//! for the disk, the fetch has no timeout, just like a blocking read.
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use ottla_replica::clock::deadline_after_ms;
 use ottla_replica::partition::Partition;
-use ottla_replica::purgatory::{FetchWait, Waiter, WatchKey};
+use ottla_replica::purgatory::{FetchWait, ReadyList, Waiter, WatchKey};
 
 use super::answer::Writer;
 use super::pass::FetchState;
@@ -30,6 +30,7 @@ pub(super) fn park(
         pass: None,
         writer,
         wait,
+        ready: None,
         watches: Vec::new(),
         is_follower: false,
         cold: None,
@@ -53,7 +54,9 @@ struct LongPoll {
     pass: Option<FetchState>,
     writer: Writer,
     wait: Arc<FetchWait>,
-    /// The registrations with the partitions. Empty until every partition has been read once.
+    /// The session's ready list. `None` until every target has been read once.
+    ready: Option<Arc<ReadyList>>,
+    /// Without a session, the registrations with the partitions. Empty until the same time.
     watches: Vec<(Arc<Partition>, WatchKey)>,
     is_follower: bool,
     /// The read that is waiting for the disk because its data is not in memory, if any.
@@ -72,7 +75,10 @@ impl LongPoll {
         for awaited in &pass.awaited {
             awaited.watch(self.wait.waiter());
         }
-        if self.watches.is_empty() {
+        if self.ready.is_none() {
+            self.ready = pass.plan.park(&self.wait);
+        }
+        if self.ready.is_none() && self.watches.is_empty() {
             self.is_follower = pass.follower().is_some();
             let watch = |(partition, seen): (&Arc<Partition>, u64)| {
                 let key = if self.is_follower {
@@ -145,6 +151,9 @@ impl Parked<Answer> for LongPoll {
 
 impl Drop for LongPoll {
     fn drop(&mut self) {
+        if let Some(ready) = &self.ready {
+            ready.unpark(&self.wait);
+        }
         for (partition, key) in self.watches.drain(..) {
             if self.is_follower {
                 partition.unwatch_appends(key)

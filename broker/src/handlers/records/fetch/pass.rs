@@ -1,7 +1,8 @@
 //! The state of a fetch across its read attempts. It keeps the read results and re-reads only the
-//! partitions whose change counter has moved. Reading stops at the first partition that would block
-//! on the disk and later resumes there, because the bytes returned by one partition limit those of
-//! the next.
+//! partitions that have changed: those on its session's ready list or, without a session, those
+//! whose change counter has moved. Reading stops at the first partition that would block on the
+//! disk and later resumes there, because the bytes returned by one partition limit those of the
+//! next.
 
 mod of_tier;
 pub(super) mod of_view;
@@ -18,7 +19,7 @@ use ottla_replica::partition::{
 use crate::broker::Logs;
 use crate::errors::ToErrorCode;
 use crate::handlers::records::hosted;
-use crate::request::fetch_session::{PartitionState, Plan};
+use crate::request::fetch_session::{PartitionState, Plan, Visit};
 use crate::state::views::{Page, View};
 
 use super::prefetch::{ColdReadResult, ColdTarget, Outcome, Part};
@@ -152,6 +153,9 @@ impl FetchState {
             self.found[awaited.index] = Found::NotRead;
             any = true;
         }
+        if self.plan.has_session() {
+            return self.discard_ready() || any;
+        }
         for index in 0..self.plan.targets.len() {
             let changed = match &self.plan.targets[index].hosted {
                 Some(partition) => self.changes(partition) != self.seen[index],
@@ -163,6 +167,48 @@ impl FetchState {
             }
         }
         any
+    }
+
+    /// Takes the session's ready list, whose idle partitions become targets. Returns false if it
+    /// was empty.
+    fn discard_ready(&mut self) -> bool {
+        let Some(changed) = self.plan.take_changed() else {
+            // The session's next request has taken over the waiting.
+            self.urgent = true;
+            return true;
+        };
+        let count = self.plan.targets.len();
+        let mut any = count > self.found.len();
+        self.found.resize_with(count, || Found::NotRead);
+        self.seen.resize(count, 0);
+        for index in changed {
+            // A refused target has no partition, and must not be read.
+            if self.plan.targets[index].hosted.is_some() {
+                self.discard_result(index);
+                any = true;
+            }
+        }
+        any
+    }
+
+    /// Tells the session what the response says, and which of its partitions are idle.
+    pub(super) fn finish(&self) {
+        let results = self.plan.targets.iter().zip(&self.found);
+        self.plan.finish(results.map(|(target, found)| {
+            // A view has no partition that would report its changes.
+            let is_watched = target.hosted.as_ref().is_some_and(|it| it.is_hosted());
+            let idle_in = match found {
+                Found::Read(read) if is_watched && read.diverging.is_none() => {
+                    let is_at_end = target.offset >= read.marks.upper(self.isolation);
+                    is_at_end.then_some(read.marks.leader_epoch)
+                }
+                _ => None,
+            };
+            Visit {
+                said: found.session_state(),
+                idle_in,
+            }
+        }));
     }
 
     fn discard_result(&mut self, index: usize) {
@@ -356,10 +402,10 @@ impl FetchState {
             return Ok(Arc::clone(partition));
         }
         let is_follower = self.follower().is_some();
-        let target = &mut self.plan.targets[index];
+        let target = &self.plan.targets[index];
         let topic = hosted::topic_for(logs, &target.topic, is_follower);
         let found = hosted::partition(logs, &target.topic, topic.as_deref(), target.partition)?;
-        target.hosted = Some(Arc::clone(&found));
+        self.plan.set_hosted(index, &found);
         Ok(found)
     }
 
@@ -400,7 +446,8 @@ impl FetchState {
     /// Whether the response can be sent now: there are enough bytes, more data is already
     /// available, there is nothing to wait for, or a partition has an error or a diverging epoch.
     pub(super) fn is_complete(&self, min_bytes: u64) -> bool {
-        self.urgent || self.plan.targets.is_empty() || self.size_bytes >= min_bytes
+        let is_empty = self.plan.targets.is_empty() && !self.plan.has_session();
+        self.urgent || is_empty || self.size_bytes >= min_bytes
     }
 
     pub(super) fn size_bytes(&self) -> u64 {
