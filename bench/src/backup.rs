@@ -24,9 +24,11 @@ pub fn run(places: &Places, gigabytes: f64) -> Result<Report> {
     let folder = TempDir::with_prefix_in("archive-", &places.data)?;
     let (archive, url) = (folder.path(), &*folder.path().to_string_lossy());
     let target = Peer::start(Kind::Ottla, places)?;
-    let link = seconds(&logs, || catch_up(places, &source, &target))?;
+    let link = seconds(&logs, || catch_up(&source, &target))?;
     drop(target);
-    let backup = seconds(&logs, || ottla(places, &source, &["backup", "create", url]))?;
+    let backup = seconds(&logs, || {
+        printed(source.ottla().args(["backup", "create", url]))
+    })?;
     drop(source);
     let copy = TempDir::with_prefix_in("copy-", &places.data)?;
     let disk = seconds(archive, || {
@@ -40,7 +42,7 @@ pub fn run(places: &Places, gigabytes: f64) -> Result<Report> {
     drop(copy);
     let target = Peer::start(Kind::Ottla, places)?;
     let restore = seconds(archive, || {
-        ottla(places, &target, &["backup", "restore", url])
+        printed(target.ottla().args(["backup", "restore", url]))
     })?;
     ensure!(
         ends(&target)? == expected,
@@ -58,18 +60,10 @@ pub fn run(places: &Places, gigabytes: f64) -> Result<Report> {
     Ok(report)
 }
 
-fn ottla(places: &Places, peer: &Peer, words: &[&str]) -> Result<String> {
-    let mut command = Command::new(&places.ottla);
-    printed(command.args(["-b", &peer.bootstrap]).args(words))
-}
-
-fn catch_up(places: &Places, source: &Peer, target: &Peer) -> Result<()> {
+fn catch_up(source: &Peer, target: &Peer) -> Result<()> {
     let (from, expected, began) = (&source.bootstrap, ends(source)?, Instant::now());
-    ottla(
-        places,
-        target,
-        &["link", "create", "l", "--from", from, "--topics", TOPIC],
-    )?;
+    let words = ["link", "create", "l", "--from", from, "--topics", TOPIC];
+    printed(target.ottla().args(words))?;
     while !ends(target).is_ok_and(|ends| ends == expected) {
         ensure!(began.elapsed() < LINK_TIMEOUT, "the link does not catch up");
         std::thread::sleep(Duration::from_millis(100));
@@ -81,16 +75,9 @@ fn filled(places: &Places, gigabytes: f64) -> Result<Peer> {
     let peer = Peer::start(Kind::Ottla, places)?;
     peer.client()?.create_topic(TOPIC, PARTITIONS, &[])?;
     replay::run(&replay::Load {
-        bootstrap: peer.bootstrap.clone(),
-        topic: TOPIC.to_owned(),
         connections: PARTITIONS.try_into()?,
         partitions: PARTITIONS,
-        record_bytes: 1_000,
-        batch_bytes: 65_536,
-        in_flight: 5,
-        total_bytes: (gigabytes * 1e9) as u64,
-        acks: 1,
-        ..replay::Load::default()
+        ..replay::Load::new(&peer.bootstrap, TOPIC, 65_536, (gigabytes * 1e9) as u64)
     })?;
     Ok(peer)
 }

@@ -27,7 +27,7 @@ pub fn measure(
     let fill = replay::Load::new(&target.bootstrap, &topic, BATCH_BYTES, bytes);
     let written = replay::run(&fill)?;
     chill(&target.log_dir()?.join(format!("{topic}-0")))?;
-    let old = drain::Load::of(&fill, &written)?;
+    let old = drain::Load::whole(&target.bootstrap, &topic, BATCH_BYTES, written.records)?;
     let pid = *target.pids.first().context("the broker's process")?;
     let catch_up = || {
         let before = process::read_bytes(pid)?;

@@ -7,16 +7,17 @@
 use anyhow::{Context as _, Result, ensure};
 use bytes::{BufMut as _, BytesMut};
 use hdrhistogram::Histogram;
+use ottla_client::{blocking::Access, stream::Stream};
 use std::collections::VecDeque;
 use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use crate::process;
+use crate::paced::quantile_ms;
 use crate::report::Report;
 use crate::target::Target;
 use crate::wire::Client;
+use crate::{process, replay};
 
 /// OffsetCommit v7 names topics and is not flexible: short, and served since Kafka 2.3.
 const OFFSET_COMMIT: i16 = 8;
@@ -145,8 +146,11 @@ fn accepted(answer: &[u8]) -> Result<()> {
     Ok(())
 }
 
-/// Removes the complete responses from the front of `received`, and returns their number.
-fn take_answers(received: &mut Vec<u8>) -> Result<usize> {
+/// Reads once, removes the complete responses from `received`, and returns their number.
+fn take_answers(stream: &mut Stream, chunk: &mut [u8], received: &mut Vec<u8>) -> Result<usize> {
+    let read = stream.read(chunk)?;
+    ensure!(read > 0, "the broker closed the connection");
+    received.extend_from_slice(&chunk[..read]);
     let (mut at, mut count) = (0, 0);
     while let Some(length) = received[at..].first_chunk::<4>() {
         let length = usize::try_from(i32::from_be_bytes(*length))?;
@@ -161,75 +165,39 @@ fn take_answers(received: &mut Vec<u8>) -> Result<usize> {
     Ok(count)
 }
 
-struct Sender {
-    stream: TcpStream,
-    template: Template,
-    in_flight: usize,
-    sent: VecDeque<Instant>,
-    latency_us: Histogram<u64>,
-}
-
-impl Sender {
-    fn connect(load: &Load, index: usize) -> Result<Sender> {
-        let stream = TcpStream::connect(&load.bootstrap)?;
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(Duration::from_secs(60)))?;
-        let (group, partitions) = (&load.groups[index], 0..load.partitions);
-        Ok(Sender {
-            stream,
-            template: Template::new(group, &load.topic, partitions),
-            in_flight: load.in_flight,
-            sent: VecDeque::with_capacity(load.in_flight),
-            latency_us: Histogram::new_with_bounds(1, 60_000_000, 3)?,
-        })
-    }
-
-    /// Keeps the pipeline full until everything is acknowledged.
-    fn run(mut self, first_offset: i64, commits: u64) -> Result<Histogram<u64>> {
-        let mut out = Vec::with_capacity(self.in_flight * 128);
-        let mut received = Vec::with_capacity(1 << 16);
-        let mut chunk = vec![0; 1 << 16];
-        let (mut next, end) = (first_offset, first_offset + commits as i64);
-        while next < end || !self.sent.is_empty() {
-            out.clear();
-            let now = Instant::now();
-            while next < end && self.sent.len() < self.in_flight {
-                self.template.write(next, &mut out);
-                self.sent.push_back(now);
-                next += 1;
-            }
-            self.stream.write_all(&out)?;
-            let count = self.stream.read(&mut chunk)?;
-            ensure!(count > 0, "the broker closed the connection");
-            received.extend_from_slice(&chunk[..count]);
-            for _ in 0..take_answers(&mut received)? {
-                let sent = self.sent.pop_front().context("an answer to nothing")?;
-                let _ = self.latency_us.record(sent.elapsed().as_micros() as u64);
-            }
+/// Keeps one group's pipeline full until all its commits are acknowledged.
+fn pipeline(load: &Load, mut stream: Stream, group: &str, commits: u64) -> Result<Histogram<u64>> {
+    let mut template = Template::new(group, &load.topic, 0..load.partitions);
+    let (mut sent, mut latency_us) = (VecDeque::<Instant>::new(), replay::histogram()?);
+    let (mut out, mut received, mut chunk) = (Vec::new(), Vec::new(), vec![0; 1 << 16]);
+    let (mut next, end) = (load.first_offset, load.first_offset + commits as i64);
+    while next < end || !sent.is_empty() {
+        out.clear();
+        let now = Instant::now();
+        while next < end && sent.len() < load.in_flight {
+            template.write(next, &mut out);
+            sent.push_back(now);
+            next += 1;
         }
-        Ok(self.latency_us)
+        stream.write_all(&out)?;
+        for _ in 0..take_answers(&mut stream, &mut chunk, &mut received)? {
+            let began = sent.pop_front().context("an answer to nothing")?;
+            latency_us.saturating_record(began.elapsed().as_micros() as u64);
+        }
     }
+    Ok(latency_us)
 }
 
 /// Sends the whole load and waits for every response.
 fn send(load: &Load) -> Result<Outcome> {
     let each = load.commits.div_ceil(load.groups.len() as u64).max(1);
-    let senders = (0..load.groups.len()).map(|index| Sender::connect(load, index));
-    let senders = senders.collect::<Result<Vec<_>>>()?;
+    let connect = |_| replay::connect(&load.bootstrap, &Access::default());
+    let streams: Vec<_> = (0..load.groups.len()).map(connect).collect::<Result<_>>()?;
     let started = Instant::now();
-    let latencies = std::thread::scope(|scope| {
-        let start = |sender: Sender| scope.spawn(move || sender.run(load.first_offset, each));
-        let running: Vec<_> = senders.into_iter().map(start).collect();
-        running
-            .into_iter()
-            .map(crate::joined)
-            .collect::<Result<Vec<_>>>()
+    let latency_us = replay::on_threads(load.groups.iter().zip(streams), |(group, stream)| {
+        pipeline(load, stream, group, each)
     })?;
     let elapsed = started.elapsed();
-    let mut latency_us = Histogram::new_with_bounds(1, 60_000_000, 3)?;
-    for latency in latencies {
-        latency_us.add(latency)?;
-    }
     let commits = each * load.groups.len() as u64;
     Ok(Outcome {
         commits,
@@ -241,9 +209,7 @@ fn send(load: &Load) -> Result<Outcome> {
 /// Commits one offset for each of `groups` groups, pipelined over one connection.
 pub fn one_each(target: &Target, groups: usize) -> Result<()> {
     let topic = Load::prepare(target, 1)?.topic;
-    let mut stream = TcpStream::connect(&target.bootstrap)?;
-    stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(Duration::from_secs(60)))?;
+    let mut stream = replay::connect(&target.bootstrap, &Access::default())?;
     let (mut received, mut chunk) = (Vec::new(), vec![0; 1 << 16]);
     let all: Vec<usize> = (0..groups).collect();
     for some in all.chunks(500) {
@@ -254,10 +220,7 @@ pub fn one_each(target: &Target, groups: usize) -> Result<()> {
         stream.write_all(&out)?;
         let mut answered = 0;
         while answered < some.len() {
-            let count = stream.read(&mut chunk)?;
-            ensure!(count > 0, "the broker closed the connection");
-            received.extend_from_slice(&chunk[..count]);
-            answered += take_answers(&mut received)?;
+            answered += take_answers(&mut stream, &mut chunk, &mut received)?;
         }
     }
     Ok(())
@@ -296,7 +259,7 @@ pub fn measure(target: &Target, load: &Load, report: &mut Report) -> Result<()> 
     row("commits/s per broker core", 1e6 / (cpu / millions));
     row("client CPU-s per million", own / millions);
     for (name, quantile) in [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999)] {
-        let ms = done.latency_us.value_at_quantile(quantile) as f64 / 1000.0;
+        let ms = quantile_ms(&done.latency_us, quantile);
         row(&format!("{name} of an answer, ms"), ms);
     }
     Ok(())

@@ -6,13 +6,13 @@
 //! both brokers write.
 
 use anyhow::{Context as _, Result, ensure};
+use ottla_client::{blocking::Access, values::epoch_ms};
 use ottla_protocol::batch::BatchBuilder;
 use rand::{Rng as _, SeedableRng as _};
 use std::collections::HashMap;
 use std::fs;
 use std::io::Write as _;
-use std::net::TcpStream;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime};
 
 use crate::options::Common;
 use crate::report::Report;
@@ -118,12 +118,10 @@ fn fill(target: &Target, topic: &str, records: u64, keys: u64) -> Result<HashMap
     let mut last = HashMap::new();
     let mut rng = rand::rngs::StdRng::seed_from_u64(1);
     let mut value = vec![0; RECORD_BYTES];
-    let mut stream = TcpStream::connect(&target.bootstrap)?;
-    stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(Duration::from_secs(60)))?;
+    let mut stream = replay::connect(&target.bootstrap, &Access::default())?;
     let (mut answer, mut on_the_way) = (Vec::new(), 0);
     for first in (0..records).step_by(BATCH_RECORDS as usize) {
-        let now_ms = i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis())?;
+        let now_ms = epoch_ms(SystemTime::now());
         let mut builder = BatchBuilder::new();
         for number in first..first + BATCH_RECORDS {
             let key = rng.random_range(0..keys);

@@ -3,14 +3,11 @@
 
 use anyhow::{Result, ensure};
 use rustix::event::{PollFd, PollFlags, poll};
-use rustix::io::Errno;
-use rustix::net::{RecvFlags, recv};
 use std::fs::File;
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
-use std::time::Duration;
 
 use crate::process::thread_cpu_seconds;
 use crate::{ballast, joined, replay};
@@ -19,10 +16,6 @@ const FETCH_BYTES: usize = 1 << 20;
 /// The size of a synced file. It is written before the measurement and then overwritten as a ring,
 /// so it never grows.
 const RING_BYTES: u64 = 32 << 20;
-/// The bytes that [`durable`] receives and writes per call. `UNSYNCED_BYTES` is the most that it
-/// writes between syncs.
-const PIECE_BYTES: usize = 1 << 20;
-const UNSYNCED_BYTES: u64 = 8 << 20;
 /// A minimal response: a length prefix, and zeros where the client reads the error code.
 const ANSWER: [u8; 60] = {
     let mut answer = [0; 60];
@@ -57,72 +50,6 @@ pub fn produce(folder: &Path, batch_bytes: usize, bytes: u64) -> Result<f64> {
             joined(server)
         })
     })
-}
-
-/// The loop of [`produce`] with a sync before each response; each sync is extended by `sync_delay`.
-/// Each connection has its own thread and file. Also returns the CPU-seconds of those threads.
-pub fn durable(
-    folder: &Path,
-    load: &replay::Load,
-    sync_delay: Duration,
-) -> Result<(replay::Outcome, f64)> {
-    let listener = TcpListener::bind("127.0.0.1:0")?;
-    let load = replay::Load {
-        bootstrap: listener.local_addr()?.to_string(),
-        ..load.clone()
-    };
-    let (batch, _) = replay::batch(load.batch_bytes, load.record_bytes)?;
-    let request_bytes = replay::frame(&load.topic, 0, load.acks, &batch)?.len() as u64;
-    let files = (0..load.connections).map(|_| tempfile::tempfile_in(folder));
-    let files = files.collect::<Result<Vec<_>, _>>()?;
-    let serve = |file| append_durably(listener.accept()?.0, file, request_bytes, sync_delay);
-    ballast::during(folder, load.total_bytes, || {
-        std::thread::scope(|scope| {
-            let servers = files.iter().map(|file| scope.spawn(move || serve(file)));
-            let servers: Vec<_> = servers.collect();
-            let done = replay::run(&load)?;
-            Ok((done, servers.into_iter().map(joined).sum::<Result<f64>>()?))
-        })
-    })
-}
-
-/// Covers all requests received so far with one sync. Returns the thread's CPU-seconds when the
-/// socket closes.
-fn append_durably(
-    mut socket: TcpStream,
-    mut file: &File,
-    request_bytes: u64,
-    sync_delay: Duration,
-) -> Result<f64> {
-    socket.set_nodelay(true)?;
-    let (mut piece, before) = (vec![0; PIECE_BYTES], thread_cpu_seconds()?);
-    let (mut written, mut answered) = (0, 0);
-    loop {
-        let whole = written / request_bytes - answered;
-        let flags = match whole {
-            0 => RecvFlags::empty(),
-            _ => RecvFlags::DONTWAIT,
-        };
-        let received = match whole * request_bytes < UNSYNCED_BYTES {
-            true => recv(&socket, &mut piece[..], flags),
-            false => Err(Errno::AGAIN),
-        };
-        match received {
-            Ok((0, _)) => return Ok(thread_cpu_seconds()? - before),
-            Ok((bytes, _)) => {
-                std::hint::black_box(crc32c::crc32c(&piece[..bytes]));
-                file.write_all(&piece[..bytes])?;
-                written += bytes as u64;
-            }
-            Err(Errno::AGAIN) => {
-                file.sync_data()?;
-                std::thread::sleep(sync_delay);
-                socket.write_all(&ANSWER.repeat(whole as usize))?;
-                answered += whole;
-            }
-            Err(error) => return Err(error.into()),
-        }
-    }
 }
 
 /// Returns the records per second achieved by one thread per partition that reads the pending

@@ -1,50 +1,73 @@
-//! Compares Ottla and Apache Kafka with their default settings, with few and many partitions, on
-//! one broker and on three.
+//! Compares Ottla and Apache Kafka with their default settings, in parts that can run alone.
+//! `docs/contributing/benchmarks/README.md` has the method.
 //!
-//! The sides run alternately. Each side starts its brokers once for all rows with that broker
-//! count. A failed row has no figures, and the run continues.
+//! Each part has a section in the results, which is saved after every load. A part that fails says
+//! so in its section, and the run continues with the next.
 
 mod aims;
-mod loads;
+mod clients;
+mod equal;
+mod idle;
+mod neighbours;
 mod page;
-mod rows;
+mod peak;
+mod results;
+mod run;
 
 use anyhow::{Context as _, Result, ensure};
-use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
 
+use crate::http::printed;
 use crate::options::{Common, in_clone};
-use crate::peer::{Kind, Peer, Places, free_port};
-use crate::process::{self, Steal};
-use crate::target::Target;
-use crate::{pages, replicas};
-use rows::{Row, Rows, Shape, Side};
+use crate::peer::{Kind, Places};
+use crate::process;
+use results::Results;
+use run::{Run, Side};
+
+/// The duration of an equal load, which exceeds two checkpoint intervals.
+const SECONDS: f64 = 130.0;
+const PARTITIONS: i32 = 1000;
+const PAIRS: u32 = 3;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Plan {
+    /// The parts to run [default: all]
+    parts: Vec<Part>,
     #[command(flatten)]
     common: Common,
-    /// Run only these rows, comma-separated [default: all]
-    #[arg(long, value_delimiter = ',')]
-    rows: Vec<Shape>,
+    /// The numbers of partitions of the equal load, comma-separated; `large` is the part `peak`.
+    /// Unless parts are named, only these rows run, with librdkafka
+    #[arg(long, value_delimiter = ',', value_parser = ["1", "64", "1000", "large"])]
+    rows: Vec<String>,
     /// Run only with this number of brokers [default: both]
     #[arg(long, value_parser = ["1", "3"])]
     brokers: Option<String>,
-    /// Run only these sides, comma-separated [default: all]
+    /// Run only these sides, comma-separated [default: fast,kafka, and kafka-sync at the peak]
     #[arg(long, value_delimiter = ',', conflicts_with = "only")]
     sides: Vec<Side>,
-    /// Duration of each open loop; the peak load lasts half as long
-    #[arg(long, default_value_t = 5.0, value_parser = seconds)]
+    /// Duration of each equal load; the loads of the other parts are in proportion
+    #[arg(long, default_value_t = SECONDS, value_parser = |text: &str| within(text, 0.05, 600.0))]
     seconds: f64,
-    /// Warm-up seconds for a new Kafka broker; twice as long for three brokers
-    #[arg(long, default_value_t = 20)]
+    /// Multiply all durations and sizes, for a quick trial
+    #[arg(long, default_value_t = 1.0, value_parser = |text: &str| within(text, 0.001, 1.0))]
+    scale: f64,
+    /// Loads on each side
+    #[arg(long, default_value_t = PAIRS, value_parser = clap::value_parser!(u32).range(1..))]
+    pairs: u32,
+    /// Records a second of the equal load [default: 1000 on one broker, 100 on three]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(10..=50_000))]
+    rate: Option<u32>,
+    /// Warm-up seconds for Kafka before each part; twice as long for three brokers
+    #[arg(long, default_value_t = 45)]
     warm_up: u32,
     /// A further setting of Ottla's brokers; may be given several times
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
-    /// Directory of the results and their page, where rows that are not measured again are kept
-    /// [default: docs/contributing/benchmarks; with --only, --rows, --brokers, --sides or --set the
-    /// data directory, where no rows are kept]
+    /// Directory of the results and their page, where parts that are not measured again are kept
+    /// [default: docs/contributing/benchmarks; with --only, --rows, --brokers, --sides, --set, or
+    /// shorter or fewer loads the data directory, where no parts are kept]
     #[arg(long)]
     out: Option<PathBuf>,
     /// Measure nothing: write the pages again from the saved results
@@ -52,178 +75,198 @@ pub struct Plan {
     render: bool,
 }
 
-fn seconds(text: &str) -> Result<f64> {
-    let seconds = text.parse()?;
-    ensure!((0.05..=600.0).contains(&seconds), "it is from 0.05 to 600");
-    Ok(seconds)
+fn within(text: &str, least: f64, most: f64) -> Result<f64> {
+    let number = text.parse()?;
+    ensure!(
+        (least..=most).contains(&number),
+        "it is from {least} to {most}"
+    );
+    Ok(number)
+}
+
+/// The parts, in the order in which they run.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, clap::ValueEnum,
+)]
+enum Part {
+    /// The equal load on one broker, with Java's clients
+    Java1,
+    /// The equal load on one broker, with librdkafka
+    Librdkafka1,
+    /// The equal load on three brokers, with Java's clients
+    Java3,
+    /// The equal load on three brokers, with librdkafka
+    Librdkafka3,
+    /// The replayer's throughput, also with TLS and at equal durability; needs openssl
+    Peak,
+    /// A small producer beside a bulk producer, a catch-up reader, a tier reader and a move
+    Neighbours,
+    /// 100,000 idle partitions
+    Idle,
+}
+
+impl Part {
+    const EQUAL: [Part; 4] = [
+        Part::Java1,
+        Part::Librdkafka1,
+        Part::Java3,
+        Part::Librdkafka3,
+    ];
+
+    /// Returns the number of brokers. `Neighbours` also has cases with three.
+    fn brokers(self) -> usize {
+        match self {
+            Part::Java3 | Part::Librdkafka3 => 3,
+            _ => 1,
+        }
+    }
+
+    fn uses_java(self) -> bool {
+        matches!(self, Part::Java1 | Part::Java3)
+    }
 }
 
 pub fn run(plan: &Plan) -> Result<()> {
-    let (places, manual) = (
-        plan.common.places()?,
-        in_clone("docs/contributing/benchmarks"),
-    );
+    let places = plan.common.places()?;
     let out = match &plan.out {
-        Some(out) => out,
-        None if plan.is_whole() => &manual,
-        None => &places.data,
+        Some(out) => out.clone(),
+        None if plan.follows_the_method() => in_clone(results::MANUAL),
+        None => places.data.clone(),
     };
-    std::fs::create_dir_all(out).with_context(|| format!("cannot make {}", out.display()))?;
-    let mut rows = match plan.render || plan.out.is_some() {
-        true => Rows::open(out)?,
-        false => Rows::default(),
-    };
+    std::fs::create_dir_all(&out).with_context(|| format!("cannot make {}", out.display()))?;
+    let keeps = plan.render || plan.out.is_some() || plan.follows_the_method();
+    let mut results = Results::open(&out, keeps)?;
     let failures = match plan.render {
         true => Vec::new(),
-        false => plan.measure(&places, &mut rows, out)?,
+        false => plan.measure(&places, &mut results)?,
     };
-    pages::write(&out.join("defaults.md"), &page::whole(&rows))?;
-    if out.canonicalize().ok() == manual.canonicalize().ok() {
-        pages::write_summary("defaults", &page::summary(&rows))?;
-    }
-    println!("{}\n{}", page::tables(&rows), aims::table(&rows));
+    results.save()?;
+    let sections = &results.sections;
+    println!("{}\n{}", page::sections(sections), aims::table(sections));
     if plan.common.json {
-        println!("{}", rows.json()?);
+        println!("{}", results.json()?);
     }
     eprintln!("-- saved in {}", out.join("defaults.md").display());
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
     Ok(())
 }
 
-/// The running brokers of one side (Ottla in one configuration, or Kafka) of the comparison.
-struct Run<'a> {
-    side: Side,
-    target: &'a Target,
-    /// The duration of an open loop, which is a load that sends at a fixed rate.
-    span: Duration,
-}
-
 impl Plan {
-    fn is_whole(&self) -> bool {
+    /// Whether the results may be published.
+    fn follows_the_method(&self) -> bool {
         let all_sides = self.sides.is_empty() && self.common.only.is_none();
-        all_sides && self.rows.is_empty() && self.brokers.is_none() && self.set.is_empty()
+        let all_rows = self.rows.is_empty() && self.brokers.is_none();
+        all_sides && all_rows && self.set.is_empty() && self.size() >= 1.0 && self.pairs >= PAIRS
     }
 
-    /// Returns the runs to measure: the broker count, the side, and the rows that share those
-    /// brokers.
-    fn runs(&self) -> Vec<(usize, Side, Vec<Shape>)> {
-        let mut runs = Vec::new();
-        for brokers in [1, 3] {
-            let mut shapes = Shape::all_with(brokers).to_vec();
-            shapes.retain(|shape| self.rows.is_empty() || self.rows.contains(shape));
-            let wanted = |side: &&Side| {
-                (self.sides.is_empty() || self.sides.contains(side))
-                    && self.common.kinds().contains(&side.kind())
-                    && self
-                        .brokers
-                        .as_ref()
-                        .is_none_or(|only| *only == brokers.to_string())
-                    && !shapes.is_empty()
-            };
-            let sides = Side::all_with(brokers).iter().filter(wanted);
-            runs.extend(sides.map(|side| (brokers, *side, shapes.clone())));
+    /// Returns the factor for the durations of all loads.
+    fn size(&self) -> f64 {
+        self.seconds * self.scale / SECONDS
+    }
+
+    fn span(&self, seconds: f64) -> Duration {
+        Duration::from_secs_f64(seconds * self.size())
+    }
+
+    /// Scales a number of bytes or partitions. It never grows, so that disk use stays bounded.
+    fn amount(&self, whole: f64) -> u64 {
+        (whole * self.size().min(1.0)).round().max(1.0) as u64
+    }
+
+    fn allows_brokers(&self, count: usize) -> bool {
+        self.brokers.iter().all(|only| *only == count.to_string())
+    }
+
+    /// Returns the sides of a part. The first is compared with the others.
+    fn sides_of(&self, part: Part) -> Vec<Side> {
+        let mut sides = self.sides.clone();
+        if sides.is_empty() {
+            sides.extend([Side::Fast, Side::Kafka]);
+            sides.extend((part == Part::Peak).then_some(Side::KafkaSync));
         }
-        runs
+        sides.sort();
+        sides.dedup();
+        sides.retain(|side| self.common.kinds().contains(&side.kind()));
+        if matches!(part, Part::Neighbours | Part::Idle) {
+            sides.retain(|side| side.kind() == Kind::Ottla);
+            sides.truncate(1);
+        }
+        sides
     }
 
-    /// Measures all rows, saving the results after each. Returns the failures.
-    fn measure(&self, places: &Places, rows: &mut Rows, out: &Path) -> Result<Vec<String>> {
-        let runs = self.runs();
-        ensure!(
-            !runs.is_empty(),
-            "no row is left: `large` has one broker, and `memory` three"
-        );
+    /// Returns the parts to run, each with its number of partitions if it is an equal load.
+    fn chosen(&self) -> Vec<(Part, i32)> {
+        let mut counts = Vec::from_iter(self.rows.iter().flat_map(|row| row.parse::<i32>()));
+        let is_chosen = |part: Part| match part {
+            _ if !self.parts.is_empty() => self.parts.contains(&part),
+            Part::Librdkafka1 | Part::Librdkafka3 if !counts.is_empty() => true,
+            Part::Peak if self.rows.iter().any(|row| row == "large") => true,
+            _ => self.rows.is_empty(),
+        };
+        let mut parts = <Part as clap::ValueEnum>::value_variants().to_vec();
+        parts.retain(|part| is_chosen(*part) && !self.sides_of(*part).is_empty());
+        parts.retain(|part| *part == Part::Neighbours || self.allows_brokers(part.brokers()));
+        if counts.is_empty() {
+            counts.push(PARTITIONS);
+        }
+        let rows = |part: Part| match Part::EQUAL.contains(&part) {
+            true => counts.iter().map(|count| (part, *count)).collect(),
+            false => vec![(part, 0)],
+        };
+        parts.into_iter().flat_map(rows).collect()
+    }
+
+    /// Measures the chosen parts, and returns their failures.
+    fn measure(&self, places: &Places, results: &mut Results) -> Result<Vec<String>> {
+        let chosen = self.chosen();
+        ensure!(!chosen.is_empty(), "these options leave no part to run");
         process::allow_all_descriptors()?;
-        let _awake = self
-            .common
-            .awake
-            .then(process::keep_cpus_awake)
-            .transpose()?;
-        let (began, mut failures) = (Instant::now(), Vec::new());
-        let span = Duration::from_secs_f64(self.seconds);
-        for (brokers, side, shapes) in runs {
-            let name = format!("{}, brokers: {brokers}", side.name());
-            let conditions = self.conditions(side, places)?;
-            let peers = self.start(side, brokers, places).context(name.clone())?;
-            let target = &Target::of_all(&peers, side.durability());
-            let run = Run { side, target, span };
-            let warmed = run.warm_up(self.warm_up_of(side, brokers));
-            warmed.with_context(|| format!("{name}, warming up: {}", peers[0].log_tail()))?;
-            for shape in shapes {
-                let (name, steal) = (
-                    format!("{name}, partitions: {}", shape.name()),
-                    Steal::begin(),
-                );
-                let figures = run.measure(shape).inspect_err(|error| {
-                    eprintln!("FAILED: {error:#}\n{}", peers[0].log_tail());
-                    failures.push(format!("{name} failed: {}", error.root_cause()));
-                });
-                rows.replace(Row {
-                    brokers,
-                    shape,
-                    side,
-                    conditions: conditions.clone(),
-                    steal_percent: steal.percent(),
-                    figures: figures.ok(),
-                });
-                pages::write(&out.join("defaults.json"), &rows.json()?)?;
-                eprintln!("-- after {:.0} s: {name}", began.elapsed().as_secs_f64());
+        let awake = self.common.awake.then(process::keep_cpus_awake);
+        let _awake = awake.transpose()?;
+        // The equal loads with one number of brokers share them, and so Kafka's compiled code.
+        let (mut shared, mut failures) = (Vec::new(), Vec::new());
+        for (part, partitions) in chosen {
+            let mut run = Run::begin(self, places, results, part, partitions)?;
+            if !Part::EQUAL.contains(&part) {
+                shared.clear();
             }
+            let outcome = match part {
+                Part::Peak => peak::measure(&mut run),
+                Part::Neighbours => neighbours::measure(&mut run),
+                Part::Idle => idle::measure(&mut run),
+                _ => equal::measure(&mut run, &mut shared),
+            };
+            run.section.failure = outcome.err().map(|error| {
+                eprintln!("FAILED: {error:#}");
+                shared.clear();
+                let cause = error.root_cause().to_string();
+                failures.push(format!("{part:?} failed: {cause}"));
+                cause.lines().next().unwrap_or_default().to_owned()
+            });
+            run.save()?;
         }
         Ok(failures)
     }
 
-    fn start(&self, side: Side, brokers: usize, places: &Places) -> Result<Vec<Peer>> {
-        let places = Places {
-            sync_delay: side.sync_delay(),
-            ..places.clone()
-        };
-        // One row's files must be deleted before the next row starts.
-        let mut settings = vec!["log.segment.delete.delay.ms=100".to_owned()];
-        match side.kind() {
-            Kind::Ottla => settings.extend_from_slice(&self.set),
-            Kind::ApacheKafka => settings.push("log.initial.task.delay.ms=100".to_owned()),
+    /// Describes the date, the programs and the machine, for the page.
+    fn conditions(&self, places: &Places, part: Part) -> Result<String> {
+        let now = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
+        let version = printed(std::process::Command::new(&places.ottla).arg("--version"))?;
+        let mut text = format!("Measured on {} with {}", &now[..10], version.trim());
+        if !self.set.is_empty() {
+            text += &format!(" with `{}`", self.set.join("`, `"));
         }
-        if brokers > 1 {
-            return replicas::start(side.kind(), &places, &settings);
+        if self
+            .sides_of(part)
+            .iter()
+            .any(|side| side.kind() != Kind::Ottla)
+        {
+            text += &format!(" and Apache Kafka {}", places.kafka_version()?);
         }
-        let peer = Peer::start_at(side.kind(), &places, free_port()?, free_port()?, settings)?;
-        Ok(vec![peer])
-    }
-
-    fn warm_up_of(&self, side: Side, brokers: usize) -> Duration {
-        let factor = match (side.kind(), brokers) {
-            (Kind::Ottla, _) => 0,
-            (Kind::ApacheKafka, 1) => 1,
-            (Kind::ApacheKafka, _) => 2,
-        };
-        Duration::from_secs(u64::from(self.warm_up) * factor)
-    }
-
-    /// Describes how a side's rows are measured, as sentences for the page.
-    fn conditions(&self, side: Side, places: &Places) -> Result<Vec<String>> {
-        let (_, client) = rdkafka::util::get_rdkafka_version();
-        let (machine, seconds) = (process::machine()?, self.seconds);
-        let mut said = vec![
-            format!("Brokers and clients (librdkafka {client}) share {machine}."),
-            format!(
-                "Each figure is from one run: {seconds} s of an open loop, or at most {} s of the \
-                 peak.",
-                seconds / 2.0
-            ),
-        ];
+        text += &format!(", on {}.", process::machine()?);
         if self.common.awake {
-            said.push("Idle CPUs are kept awake.".to_owned());
+            text += " Idle CPUs are kept awake.";
         }
-        if side.kind() == Kind::ApacheKafka {
-            let [one, three] = [1, 3].map(|brokers| self.warm_up_of(side, brokers).as_secs());
-            said.push(format!(
-                "Apache Kafka {} is warmed up for {one} s, and three brokers for {three} s.",
-                places.kafka_version()?
-            ));
-        } else if !self.set.is_empty() {
-            said.push(format!("Ottla has `{}`.", self.set.join("`, `")));
-        }
-        Ok(said)
+        Ok(text)
     }
 }

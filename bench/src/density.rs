@@ -141,10 +141,7 @@ impl Run<'_> {
         let data = process::allocated_bytes(&self.peer.folder().join("data"))?;
         self.add("idle: disk space, MB", data as f64 / MB);
         let span = self.load.idle;
-        let (_, cpu, _) = self.peer.cpu_of(|| {
-            std::thread::sleep(span);
-            Ok(())
-        })?;
+        let ((), cpu, _) = self.peer.cpu_of(|| crate::nap(span))?;
         let percent = 100.0 / span.as_secs_f64();
         self.add("idle: CPU, % of a core", cpu * percent);
         Ok(())

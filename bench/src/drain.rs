@@ -5,27 +5,24 @@
 //! written by [`crate::replay`].
 
 use anyhow::{Context as _, Result, ensure};
-use bytes::{BufMut as _, Bytes, BytesMut};
 use ottla_client::blocking::Access;
 use ottla_client::stream::Stream;
+use ottla_protocol::messages::encode_request;
 use rustix::net::{RecvFlags, recv};
 use std::io::{Read as _, Write as _};
 use std::time::{Duration, Instant};
 
 use crate::replay::{self, connect};
+use crate::stored::{FETCH_VERSION, fetch};
+use crate::wire::CLIENT_ID;
 
-/// Fetch v11 names topics and is not flexible.
-const FETCH: i16 = 1;
-const FETCH_VERSION: i16 = 11;
-const MAX_WAIT_MS: i32 = 500;
 const EMPTY_RESPONSES_MAX: u32 = 40;
 
-/// The parameters of the load.
+/// The parameters of the load, which reads partition 0.
 #[derive(Clone, Debug)]
 pub struct Load {
     pub bootstrap: String,
     pub topic: String,
-    pub partition: i32,
     /// The maximum size of one response.
     pub fetch_bytes: i32,
     /// The bytes to fetch in total, restarting at the beginning of the log as often as needed.
@@ -37,19 +34,18 @@ pub struct Load {
 }
 
 impl Load {
-    /// Returns a load that reads once, in fetches of 1 MB, all that the replayer wrote to an empty
-    /// partition.
-    pub fn of(load: &replay::Load, written: &replay::Outcome) -> Result<Load> {
-        let (batch, batch_records) = replay::batch(load.batch_bytes, load.record_bytes)?;
+    /// Returns a load that reads once, in fetches of 1 MB, the `records` that the replayer wrote to
+    /// an empty partition in batches of `batch_bytes`.
+    pub fn whole(bootstrap: &str, topic: &str, batch_bytes: usize, records: u64) -> Result<Load> {
+        let (batch, batch_records) = replay::batch(batch_bytes, 1000)?;
         Ok(Load {
-            bootstrap: load.bootstrap.clone(),
-            topic: load.topic.clone(),
-            partition: 0,
+            bootstrap: bootstrap.to_owned(),
+            topic: topic.to_owned(),
             fetch_bytes: 1 << 20,
-            total_bytes: written.bytes,
+            total_bytes: records / u64::from(batch_records) * batch.len() as u64,
             batch_bytes: batch.len(),
             batch_records,
-            end_offset: i64::try_from(written.records)?,
+            end_offset: i64::try_from(records)?,
         })
     }
 }
@@ -76,7 +72,8 @@ pub fn run_with(load: &Load, access: &Access) -> Result<Outcome> {
     };
     let (mut offset, mut empty_responses) = (0, 0);
     while outcome.bytes < load.total_bytes {
-        stream.write_all(&frame(load, offset)?)?;
+        let request = fetch(&load.topic, 0, offset, load.fetch_bytes);
+        stream.write_all(&encode_request(1, CLIENT_ID, FETCH_VERSION, &request)?)?;
         let records_bytes = receive(&mut stream, &load.topic)?;
         // Kafka may cut the last batch short; only whole ones count and move the offset.
         let batches = records_bytes / load.batch_bytes as u64;
@@ -99,38 +96,6 @@ pub fn run_with(load: &Load, access: &Access) -> Result<Outcome> {
     }
     outcome.elapsed = started.elapsed();
     Ok(outcome)
-}
-
-fn frame(load: &Load, offset: i64) -> Result<Bytes> {
-    let client_id = b"ottla-bench";
-    let mut buf = BytesMut::with_capacity(160);
-    buf.put_i32(0);
-    buf.put_i16(FETCH);
-    buf.put_i16(FETCH_VERSION);
-    buf.put_i32(1);
-    buf.put_i16(i16::try_from(client_id.len())?);
-    buf.put_slice(client_id);
-    buf.put_i32(-1); // a consumer
-    buf.put_i32(MAX_WAIT_MS);
-    buf.put_i32(1); // min bytes
-    buf.put_i32(load.fetch_bytes);
-    buf.put_i8(0); // read uncommitted
-    buf.put_i32(0); // no session
-    buf.put_i32(-1);
-    buf.put_i32(1);
-    buf.put_i16(i16::try_from(load.topic.len())?);
-    buf.put_slice(load.topic.as_bytes());
-    buf.put_i32(1);
-    buf.put_i32(load.partition);
-    buf.put_i32(-1); // no leader epoch
-    buf.put_i64(offset);
-    buf.put_i64(-1); // log start offset: followers only
-    buf.put_i32(load.fetch_bytes);
-    buf.put_i32(0); // no forgotten topics
-    buf.put_i16(0); // no rack
-    let length = i32::try_from(buf.len() - 4)?;
-    buf[..4].copy_from_slice(&length.to_be_bytes());
-    Ok(buf.freeze())
 }
 
 /// Reads one response's header and discards its records. Returns the size of the records in bytes.

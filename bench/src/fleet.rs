@@ -1,15 +1,12 @@
 //! Measures the operation of a cluster: throttled moves, the balancer's plan, and restarts and a
 //! deletion with many partitions. Only Ottla is measured.
 
-mod moves;
+pub(crate) mod moves;
 mod planning;
 mod restarts;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_protocol::messages::metadata_request::MetadataRequestTopic;
 use ottla_protocol::messages::metadata_response::MetadataResponsePartition;
-use ottla_protocol::messages::{MetadataRequest, TopicName};
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use crate::http::printed;
@@ -17,7 +14,7 @@ use crate::options::Common;
 use crate::peer::{Kind, Peer, Places};
 use crate::replicas;
 use crate::report::Report;
-use crate::wire::{Client, text};
+use crate::wire::Client;
 
 /// A cluster that has not reached an awaited state after this time is considered broken.
 const WAIT_MAX: Duration = Duration::from_secs(300);
@@ -79,17 +76,23 @@ pub fn run(plan: &Plan) -> Result<()> {
     })
 }
 
-/// Brokers 1 to 3. Broker 1 is never stopped, so all commands and questions go to it.
-struct Cluster<'a> {
-    places: &'a Places,
-    peers: Vec<Peer>,
+/// Brokers with ids from 1. Broker 1 is never stopped, so all commands and questions go to it.
+pub(crate) struct Cluster {
+    pub(crate) peers: Vec<Peer>,
 }
 
-impl Cluster<'_> {
-    /// Runs `work` on a fresh cluster. An error includes the end of each broker's log.
-    fn measure(places: &Places, work: impl FnOnce(&mut Cluster<'_>) -> Result<()>) -> Result<()> {
-        let peers = replicas::start(Kind::Ottla, places, &[])?;
-        let mut cluster = Cluster { places, peers };
+impl Cluster {
+    /// Runs `work` on a fresh cluster of three.
+    fn measure(places: &Places, work: impl FnOnce(&mut Cluster) -> Result<()>) -> Result<()> {
+        Cluster::with(replicas::start(Kind::Ottla, places, &[])?, work)
+    }
+
+    /// Runs `work` on these brokers. An error includes the end of each broker's log.
+    pub(crate) fn with(
+        peers: Vec<Peer>,
+        work: impl FnOnce(&mut Cluster) -> Result<()>,
+    ) -> Result<()> {
+        let mut cluster = Cluster { peers };
         let mut client = cluster.client()?;
         until("all brokers are registered", || {
             Ok(client.brokers()?.len() == cluster.peers.len())
@@ -110,13 +113,7 @@ impl Cluster<'_> {
 
     /// Runs a command of `ottla`, whose arguments are separated by spaces.
     fn ottla(&self, words: &str) -> Result<()> {
-        let mut command = Command::new(&self.places.ottla);
-        printed(
-            command
-                .args(["-b", self.bootstrap()])
-                .args(words.split(' ')),
-        )
-        .map(drop)
+        printed(self.peers[0].ottla().args(words.split(' '))).map(drop)
     }
 
     /// Waits until the topic exists and all its partitions satisfy `is_done`.
@@ -136,11 +133,7 @@ impl Cluster<'_> {
 
 /// Returns the partitions of a topic, or none if it does not exist.
 fn partitions_of(client: &mut Client, topic: &str) -> Result<Vec<MetadataResponsePartition>> {
-    let wanted = MetadataRequestTopic::default().with_name(Some(TopicName(text(topic))));
-    let request = MetadataRequest::default()
-        .with_topics(Some(vec![wanted]))
-        .with_allow_auto_topic_creation(false);
-    let topics = client.call(4, &request)?.topics.into_iter();
+    let topics = client.metadata(topic)?.topics.into_iter();
     Ok(topics.flat_map(|topic| topic.partitions).collect())
 }
 

@@ -36,7 +36,7 @@ pub fn run(places: &Places, scrapes: u32) -> Result<Report> {
         ensure!(refused.is_empty(), "{refused:?}");
     }
     spread::write_each(&peer.bootstrap, &many, &replay::batch(1_000, 100)?.0)?;
-    write_keys(places, &peer)?;
+    write_keys(&peer)?;
     let console = places.kafka_server.with_file_name("console");
     let site = format!("http://{}", peer.http());
     for line in printed(Command::new(console).args(["time", &site]))?.lines() {
@@ -49,7 +49,7 @@ pub fn run(places: &Places, scrapes: u32) -> Result<Report> {
 }
 
 /// Writes each of a million keys twice, so that the topic's past has as many.
-fn write_keys(places: &Places, peer: &Peer) -> Result<()> {
+fn write_keys(peer: &Peer) -> Result<()> {
     peer.client()?.create_topic("keys", 3, &[])?;
     let line = |number: u32| {
         let key = number % 1_000_000;
@@ -57,8 +57,8 @@ fn write_keys(places: &Places, peer: &Peer) -> Result<()> {
     };
     let input = peer.folder().join("keys.txt");
     std::fs::write(&input, String::from_iter((0..2_000_000).map(line)))?;
-    let mut produce = Command::new(&places.ottla);
-    produce.args(["-b", &peer.bootstrap, "produce", "keys", "-K", "\t"]);
+    let mut produce = peer.ottla();
+    produce.args(["produce", "keys", "-K", "\t"]);
     printed(produce.stdin(std::fs::File::open(input)?)).map(drop)
 }
 
@@ -78,13 +78,7 @@ pub(crate) fn printed(command: &mut Command) -> Result<String> {
 fn first_message(places: &Places, report: &mut Report) -> Result<()> {
     let began = Instant::now();
     let mut peer = Peer::start(Kind::Ottla, places)?;
-    let ottla = |words: &[&str]| {
-        printed(
-            Command::new(&places.ottla)
-                .args(["-b", &peer.bootstrap])
-                .args(words),
-        )
-    };
+    let ottla = |words: &[&str]| printed(peer.ottla().args(words));
     ottla(&["produce", TOPIC, "hello"])?;
     ensure!(ottla(&["consume", TOPIC, "-n", "1"])? == "hello\n");
     report.add(

@@ -21,7 +21,6 @@ pub mod density;
 pub mod drain;
 pub mod fleet;
 pub mod fsync;
-pub mod gauge;
 pub mod groups;
 pub mod http;
 pub mod instructions;

@@ -19,8 +19,8 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Compare Ottla and Apache Kafka with their defaults, at 1 to 1,000 partitions, and write the
-    /// main tables
+    /// Compare Ottla and Apache Kafka with their defaults, at equal load and at the peak, and write
+    /// the main tables
     #[cfg(feature = "librdkafka")]
     Defaults(ottla_bench::defaults::Plan),
     /// Run scenarios S1 to S16, against Apache Kafka or another build, or on a running broker

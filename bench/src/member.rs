@@ -5,7 +5,8 @@
 //! Many members run in one tokio runtime, each with its own connection.
 
 use anyhow::{Context as _, Result, bail, ensure};
-use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use bytes::Bytes;
+use ottla_protocol::consumer_protocol::{Assignment, assignment, put_assignment, put_subscription};
 use ottla_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use ottla_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use ottla_protocol::messages::leave_group_request::MemberIdentity;
@@ -230,7 +231,10 @@ impl Member {
             self.generation = joined.generation_id;
             let synced = self.sync(&joined).await?;
             match synced.error_code {
-                0 => return assigned_partitions(synced.assignment),
+                0 => {
+                    let topics = assignment(&synced.assignment).context("a bad assignment")?;
+                    return Ok(topics.into_values().flatten().count());
+                }
                 REBALANCE_IN_PROGRESS | ILLEGAL_GENERATION => {}
                 code => bail!("sync: error {code}"),
             }
@@ -240,7 +244,7 @@ impl Member {
     async fn send_join(&mut self) -> Result<JoinGroupResponse> {
         let protocol = JoinGroupRequestProtocol::default()
             .with_name(text(PROTOCOL))
-            .with_metadata(subscription(&self.membership.topic));
+            .with_metadata(put_subscription(&[self.membership.topic.clone()].into()).into());
         let request = JoinGroupRequest::default()
             .with_group_id(self.group())
             .with_session_timeout_ms(self.membership.session_timeout_ms)
@@ -256,10 +260,13 @@ impl Member {
         if joined.leader == self.id {
             let count = joined.members.len();
             for (index, member) in joined.members.iter().enumerate() {
-                let partitions = self.share(index, count);
+                // The assignment is round-robin.
+                let partitions = (0..self.membership.partitions).skip(index).step_by(count);
+                let share =
+                    Assignment::from([(self.membership.topic.clone(), partitions.collect())]);
                 let assignment = SyncGroupRequestAssignment::default()
                     .with_member_id(member.member_id.clone())
-                    .with_assignment(assignment(&self.membership.topic, &partitions));
+                    .with_assignment(put_assignment(&share).into());
                 assignments.push(assignment);
             }
         }
@@ -269,12 +276,6 @@ impl Member {
             .with_member_id(self.id.clone())
             .with_assignments(assignments);
         self.connection.call(3, &request).await
-    }
-
-    /// Returns the partitions of the member at `index` in a round-robin assignment.
-    fn share(&self, index: usize, members: usize) -> Vec<i32> {
-        let all = 0..self.membership.partitions;
-        all.skip(index).step_by(members.max(1)).collect()
     }
 
     async fn heartbeat(&mut self) -> Result<i16> {
@@ -298,54 +299,5 @@ impl Member {
             response.error_code
         );
         Ok(())
-    }
-}
-
-/// Encodes a ConsumerProtocolSubscription v0.
-fn subscription(topic: &str) -> Bytes {
-    let mut bytes = BytesMut::new();
-    bytes.put_i16(0);
-    bytes.put_i32(1);
-    bytes.put_i16(topic.len() as i16);
-    bytes.put_slice(topic.as_bytes());
-    bytes.put_i32(-1);
-    bytes.freeze()
-}
-
-/// Encodes a ConsumerProtocolAssignment v0.
-fn assignment(topic: &str, partitions: &[i32]) -> Bytes {
-    let mut bytes = BytesMut::new();
-    bytes.put_i16(0);
-    bytes.put_i32(1);
-    bytes.put_i16(topic.len() as i16);
-    bytes.put_slice(topic.as_bytes());
-    bytes.put_i32(partitions.len() as i32);
-    for partition in partitions {
-        bytes.put_i32(*partition);
-    }
-    bytes.put_i32(-1);
-    bytes.freeze()
-}
-
-fn assigned_partitions(mut bytes: Bytes) -> Result<usize> {
-    let short = "a short assignment";
-    bytes.try_get_i16().context(short)?;
-    let topics = bytes.try_get_i32().context(short)?;
-    ensure!(topics == 1, "an assignment of {topics} topics");
-    let name_bytes = usize::try_from(bytes.try_get_i16().context(short)?)?;
-    ensure!(bytes.remaining() > name_bytes, short);
-    bytes.advance(name_bytes);
-    Ok(usize::try_from(bytes.try_get_i32().context(short)?)?)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_assignment_says_how_many_partitions_it_has() {
-        assert_eq!(assigned_partitions(assignment("t", &[1, 5, 9])).unwrap(), 3);
-        assert_eq!(assigned_partitions(assignment("t", &[])).unwrap(), 0);
-        assert!(assigned_partitions(Bytes::from_static(b"\0\0")).is_err());
     }
 }

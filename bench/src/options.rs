@@ -34,10 +34,13 @@ impl Common {
         let beside = own.parent().context("this program has a folder")?;
         let or_beside =
             |given: &Option<PathBuf>, name| given.clone().unwrap_or_else(|| beside.join(name));
+        let data = or_beside(&self.data, "bench-data");
+        std::fs::create_dir_all(&data)
+            .with_context(|| format!("cannot make {}", data.display()))?;
         Ok(Places {
             ottla: or_beside(&self.ottla, "ottla"),
             kafka_server: in_clone("scripts/kafka-server"),
-            data: or_beside(&self.data, "bench-data"),
+            data,
             sync_delay: std::time::Duration::ZERO,
         })
     }

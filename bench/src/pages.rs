@@ -21,12 +21,12 @@ pub(crate) fn with_part(page: &str, name: &str, part: &str) -> Result<String> {
     Ok(format!("{before}{begin}\n\n{part}\n{end}{after}"))
 }
 
-/// Replaces the generated table `name` of `docs/reference/benchmarks.md`.
+/// Replaces the generated part `name` of a page, whose path is relative to the clone.
 #[cfg(feature = "librdkafka")]
-pub(crate) fn write_summary(name: &str, table: &str) -> Result<()> {
-    let path = crate::options::in_clone("docs/reference/benchmarks.md");
-    let page = fs::read_to_string(&path).context("cannot read the page of results")?;
-    write(&path, &with_part(&page, name, table)?)
+pub(crate) fn write_part(page: &str, name: &str, part: &str) -> Result<()> {
+    let path = crate::options::in_clone(page);
+    let text = fs::read_to_string(&path).with_context(|| format!("cannot read {page}"))?;
+    write(&path, &with_part(&text, name, part)?)
 }
 
 /// Writes a file atomically, because a run may be interrupted.

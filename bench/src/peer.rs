@@ -1,5 +1,6 @@
 //! Brokers that are started fresh for a measurement and stopped after it.
 
+use crate::http::printed;
 use crate::process::Meter;
 use crate::wire::Client;
 use anyhow::{Context as _, Result, bail, ensure};
@@ -10,7 +11,7 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
-use tempfile::TempDir;
+use tempfile::{NamedTempFile, TempDir};
 
 /// The broker implementation to start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -43,18 +44,15 @@ pub struct Places {
 }
 
 impl Places {
+    /// Returns the folder of Kafka's jars, which are fetched if they are missing.
+    pub fn kafka_jars(&self) -> Result<String> {
+        let script = self.kafka_server.with_file_name("kafka-jars");
+        Ok(printed(&mut Command::new(script))?.trim().to_owned())
+    }
+
     /// Returns Kafka's version, taken from the name of its jar.
     pub fn kafka_version(&self) -> Result<String> {
-        let script = self.kafka_server.with_file_name("kafka-jars");
-        let said = Command::new(script)
-            .output()
-            .context("scripts/kafka-jars")?;
-        ensure!(
-            said.status.success(),
-            "{}",
-            String::from_utf8_lossy(&said.stderr)
-        );
-        let jars = fs::read_dir(String::from_utf8(said.stdout)?.trim())?;
+        let jars = fs::read_dir(self.kafka_jars()?)?;
         let version = jars.flatten().find_map(|jar| {
             let name = jar.file_name().into_string().ok()?;
             Some(
@@ -73,6 +71,8 @@ pub struct Peer {
     pub bootstrap: String,
     /// The time from the process start until all partitions were served.
     pub ready: Duration,
+    /// The file with the broker's TLS key, which must exist as long as the broker.
+    pub key_store: Option<NamedTempFile>,
     child: Child,
     port: u16,
     /// Ottla's HTTP port, or Kafka's controller port.
@@ -111,6 +111,7 @@ impl Peer {
             kind,
             bootstrap: format!("127.0.0.1:{port}"),
             ready: Duration::ZERO,
+            key_store: None,
             child,
             port,
             second_port,
@@ -191,6 +192,13 @@ impl Peer {
 
     pub fn client(&self) -> Result<Client> {
         Client::connect(&self.bootstrap)
+    }
+
+    /// Returns the `ottla` command with this broker's address.
+    pub fn ottla(&self) -> Command {
+        let mut command = Command::new(&self.places.ottla);
+        command.args(["-b", &self.bootstrap]);
+        command
     }
 
     /// Returns the directory that holds the broker's data.

@@ -123,16 +123,12 @@ pub fn allow_all_descriptors() -> Result<()> {
 
 /// Resident memory now, in bytes.
 pub fn resident_bytes(pid: u32) -> Result<u64> {
-    status_bytes(pid, "VmRSS:")
+    bytes_in(&format!("/proc/{pid}/status"), "VmRSS:")
 }
 
 /// Returns the peak resident memory of a process, in bytes.
 pub fn peak_resident_bytes(pid: u32) -> Result<u64> {
-    status_bytes(pid, "VmHWM:")
-}
-
-fn status_bytes(pid: u32, key: &str) -> Result<u64> {
-    bytes_in(&format!("/proc/{pid}/status"), key)
+    bytes_in(&format!("/proc/{pid}/status"), "VmHWM:")
 }
 
 /// Returns the value of `key` in `/proc/meminfo`, in bytes.
@@ -197,10 +193,19 @@ pub fn allocated_bytes(folder: &Path) -> Result<u64> {
 }
 
 /// Returns the ticks of all CPUs: user, nice, system, idle, iowait, irq, softirq and steal.
-pub fn machine_ticks() -> Vec<f64> {
+fn machine_ticks() -> Vec<f64> {
     let text = fs::read_to_string("/proc/stat").unwrap_or_default();
     let columns = text.split_whitespace().skip(1).take(8);
     columns.filter_map(|ticks| ticks.parse().ok()).collect()
+}
+
+/// Returns the CPU time of all processes and of the kernel so far.
+pub fn busy_seconds() -> f64 {
+    let ticks = machine_ticks();
+    let busy = [0, 1, 2, 5, 6]
+        .into_iter()
+        .filter_map(|column| ticks.get(column));
+    busy.sum::<f64>() / TICKS_PER_SECOND
 }
 
 /// Measures CPU steal time since its creation. Above a few percent, the 99th percentile of a

@@ -14,7 +14,6 @@ use std::time::{Duration, Instant};
 #[derive(Clone, Default)]
 struct Counts {
     delivered: Arc<AtomicU64>,
-    failed: Arc<AtomicU64>,
 }
 
 impl ClientContext for Counts {}
@@ -23,12 +22,8 @@ impl ProducerContext for Counts {
     type DeliveryOpaque = ();
 
     fn delivery(&self, result: &DeliveryResult<'_>, _: ()) {
-        let counter = if result.is_ok() {
-            &self.delivered
-        } else {
-            &self.failed
-        };
-        counter.fetch_add(1, Ordering::Relaxed);
+        let count = u64::from(result.is_ok());
+        self.delivered.fetch_add(count, Ordering::Relaxed);
     }
 }
 

@@ -47,14 +47,9 @@ pub fn killed(
     let target = Target::of(&peer, durability);
     let mut add = |figure: &str, value| report.add(target.kind, figure, value);
     let topic = target.topic(KILLED_PARTITIONS, &[])?;
-    let fill = load(
-        &peer,
-        &topic,
-        KILLED_PARTITIONS,
-        (gigabytes * 1e9) as u64,
-        262_144,
-    );
-    let written = target.writing(fill.total_bytes, || replay::run(&fill))?;
+    let bytes = (gigabytes * 1e9) as u64;
+    let fill = load(&peer, &topic, KILLED_PARTITIONS, bytes, 262_144);
+    let written = target.writing(bytes, || replay::run(&fill))?;
     peer.kill()?;
     add(
         "acks=all, 256 KB batches: MB/s",

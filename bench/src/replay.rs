@@ -4,23 +4,20 @@
 //! request is identical; the broker assigns the offsets.
 
 use anyhow::{Context as _, Result, ensure};
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::Bytes;
 use hdrhistogram::Histogram;
 use ottla_client::blocking::Access;
 use ottla_client::stream::Stream;
+use ottla_client::values::epoch_ms;
 use ottla_protocol::batch::{BatchBuilder, Compression};
 use ottla_protocol::messages::{ApiVersionsRequest, encode_request};
 use rand::{RngCore, SeedableRng as _};
 use std::collections::VecDeque;
 use std::io::{Read, Write as _};
 use std::net::TcpStream;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime};
 
-use crate::wire::text;
-
-/// Produce v8 names topics and is not flexible: short, and served by every broker since 2.4.
-const PRODUCE: i16 = 0;
-const PRODUCE_VERSION: i16 = 8;
+use crate::wire::{CLIENT_ID, PRODUCE_VERSION, produce_request, text};
 
 /// The parameters of the load.
 #[derive(Clone, Debug, Default)]
@@ -36,6 +33,8 @@ pub struct Load {
     pub in_flight: usize,
     /// The bytes to send in total, over all connections.
     pub total_bytes: u64,
+    /// The time after which a connection sends no more, even if bytes are left.
+    pub time_max: Option<Duration>,
     /// The `acks` setting: 1, or -1 for all.
     pub acks: i16,
     /// A compressed batch contains text. Sizes and byte counts refer to the uncompressed data.
@@ -89,8 +88,7 @@ pub(crate) fn batch_in(
         record_bytes >= 1 && batch_bytes >= record_bytes,
         "a batch holds at least one record"
     );
-    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis();
-    let now_ms = i64::try_from(now_ms)?;
+    let now_ms = epoch_ms(SystemTime::now());
     let mut rng = rand::rngs::StdRng::seed_from_u64(1);
     let mut value = vec![0; record_bytes];
     let mut builder = BatchBuilder::new().compression(codec);
@@ -115,33 +113,30 @@ fn write_text(text: &mut [u8], rng: &mut impl RngCore) {
 }
 
 /// Encodes one Produce request with its length prefix.
-pub(crate) fn frame(topic: &str, partition: i32, acks: i16, batch: &[u8]) -> Result<Bytes> {
-    let client_id = b"ottla-bench";
-    let mut buf = BytesMut::with_capacity(batch.len() + 128);
-    buf.put_i32(0);
-    buf.put_i16(PRODUCE);
-    buf.put_i16(PRODUCE_VERSION);
-    buf.put_i32(1);
-    buf.put_i16(i16::try_from(client_id.len())?);
-    buf.put_slice(client_id);
-    buf.put_i16(-1); // no transaction
-    buf.put_i16(acks);
-    buf.put_i32(30_000);
-    buf.put_i32(1);
-    buf.put_i16(i16::try_from(topic.len())?);
-    buf.put_slice(topic.as_bytes());
-    buf.put_i32(1);
-    buf.put_i32(partition);
-    buf.put_i32(i32::try_from(batch.len())?);
-    buf.put_slice(batch);
-    let length = i32::try_from(buf.len() - 4)?;
-    buf[..4].copy_from_slice(&length.to_be_bytes());
-    Ok(buf.freeze())
+pub(crate) fn frame(topic: &str, partition: i32, acks: i16, batch: &Bytes) -> Result<Bytes> {
+    let request = produce_request(topic, acks, [(partition, batch.clone())]);
+    Ok(encode_request(1, CLIENT_ID, PRODUCE_VERSION, &request)?)
 }
 
 /// Returns a latency histogram with a range from one microsecond to one minute.
 pub(crate) fn histogram() -> Result<Histogram<u64>> {
     Ok(Histogram::new_with_bounds(1, 60_000_000, 3)?)
+}
+
+/// Runs `work` on a thread for each item, and adds up the latencies that the threads return.
+pub(crate) fn on_threads<T: Send>(
+    items: impl IntoIterator<Item = T>,
+    work: impl Fn(T) -> Result<Histogram<u64>> + Sync,
+) -> Result<Histogram<u64>> {
+    let (work, mut all_us) = (&work, histogram()?);
+    std::thread::scope(|scope| {
+        let start = |item| scope.spawn(move || work(item));
+        let threads: Vec<_> = items.into_iter().map(start).collect();
+        for thread in threads {
+            all_us.add(crate::joined(thread)?)?;
+        }
+        Ok(all_us)
+    })
 }
 
 /// Sends the whole load and waits for every response.
@@ -158,25 +153,11 @@ pub fn run_with(load: &Load, access: &Access) -> Result<Outcome> {
     let per_connection = load.total_bytes / load.connections as u64;
     let requests = per_connection.div_ceil(batch_bytes).max(1);
     let started = Instant::now();
-    let latencies = std::thread::scope(|scope| {
-        let senders: Vec<_> = (0..load.connections)
-            .map(|index| {
-                let partition = index as i32 % load.partitions;
-                let batch = &batch;
-                scope.spawn(move || send(load, access, partition, batch, requests))
-            })
-            .collect();
-        senders
-            .into_iter()
-            .map(crate::joined)
-            .collect::<Result<Vec<Histogram<u64>>>>()
+    let latency_us = on_threads(0..load.connections as i32, |index| {
+        send(load, access, index % load.partitions, &batch, requests)
     })?;
     let elapsed = started.elapsed();
-    let mut latency_us = histogram()?;
-    for latency in latencies {
-        latency_us.add(latency)?;
-    }
-    let sent = requests * load.connections as u64;
+    let sent = latency_us.len();
     Ok(Outcome {
         bytes: sent * batch_bytes,
         records: sent * u64::from(records),
@@ -197,7 +178,7 @@ fn send(
     load: &Load,
     access: &Access,
     partition: i32,
-    batch: &[u8],
+    batch: &Bytes,
     requests: u64,
 ) -> Result<Histogram<u64>> {
     let frame = frame(&load.topic, partition, load.acks, batch)?;
@@ -208,6 +189,7 @@ fn send(
     let mut on_the_way: VecDeque<Instant> = VecDeque::with_capacity(load.in_flight);
     let mut latency_us = histogram()?;
     let mut answer = Vec::new();
+    let end = load.time_max.map(|time| Instant::now() + time);
     for _ in 0..requests {
         if on_the_way.len() == load.in_flight {
             receive(&mut stream, &load.topic, &mut answer)?;
@@ -215,6 +197,9 @@ fn send(
         }
         on_the_way.push_back(Instant::now());
         stream.write_all(&frame)?;
+        if end.is_some_and(|end| Instant::now() >= end) {
+            break;
+        }
     }
     while let Some(sent) = on_the_way.pop_front() {
         receive(&mut stream, &load.topic, &mut answer)?;
@@ -228,7 +213,7 @@ fn introduce(stream: &mut Stream, name: &str, version: &str) -> Result<()> {
     let request = ApiVersionsRequest::default()
         .with_client_software_name(text(name))
         .with_client_software_version(text(version));
-    stream.write_all(&encode_request(1, "ottla-bench", 3, &request)?)?;
+    stream.write_all(&encode_request(1, CLIENT_ID, 3, &request)?)?;
     let mut length = [0; 4];
     stream.read_exact(&mut length)?;
     let mut answer = vec![0; usize::try_from(i32::from_be_bytes(length))?];
@@ -237,8 +222,7 @@ fn introduce(stream: &mut Stream, name: &str, version: &str) -> Result<()> {
 
 fn record(latency_us: &mut Histogram<u64>, sent: Option<Instant>) {
     if let Some(sent) = sent {
-        // The result is ignored, because the histogram resizes itself and no latency exceeds `u64`.
-        let _ = latency_us.record(sent.elapsed().as_micros() as u64);
+        latency_us.saturating_record(sent.elapsed().as_micros() as u64);
     }
 }
 

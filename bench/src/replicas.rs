@@ -101,11 +101,8 @@ fn measure(plan: &Plan, target: &Target, report: &mut Report) -> Result<()> {
         let warm_up = replay::run(&load)?;
         load.total_bytes = bytes;
         let (written, cpu) = target.writing(bytes, || target.cpu_of(|| replay::run(&load)))?;
-        stored::check(
-            &load.bootstrap,
-            &load.topic,
-            warm_up.records + written.records,
-        )?;
+        let records = warm_up.records + written.records;
+        stored::check(&load.bootstrap, &load.topic, records)?;
         let gigabytes = written.bytes as f64 / GB;
         let used = cpu / gigabytes;
         let rate = gigabytes * 1000.0 / written.elapsed.as_secs_f64();

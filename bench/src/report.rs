@@ -31,18 +31,14 @@ pub struct Report {
 }
 
 impl Report {
-    fn samples(&mut self, figure: &str) -> &mut Samples {
+    pub fn add(&mut self, kind: Kind, figure: &str, value: f64) {
         if !self.samples.contains_key(figure) {
             self.order.push(figure.to_owned());
         }
-        self.samples.entry(figure.to_owned()).or_default()
-    }
-
-    pub fn add(&mut self, kind: Kind, figure: &str, value: f64) {
-        let samples = self.samples(figure);
+        let samples = self.samples.entry(figure.to_owned()).or_default();
         match kind {
-            crate::peer::Kind::Ottla => samples.ottla.push(value),
-            crate::peer::Kind::ApacheKafka => samples.kafka.push(value),
+            Kind::Ottla => samples.ottla.push(value),
+            Kind::ApacheKafka => samples.kafka.push(value),
         }
     }
 
@@ -64,7 +60,7 @@ impl Report {
 
     /// Formats the results as a Markdown table.
     pub fn table(&self) -> String {
-        let cell = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), short);
+        let or_dash = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), short);
         let lines = self.lines();
         let width = lines.iter().map(|line| line.figure.len()).max();
         let width = width.unwrap_or(0);
@@ -75,8 +71,8 @@ impl Report {
         let mut text = row(["figure (median)", "Ottla", "Apache Kafka", "ratio"]);
         text.push_str("|---|---|---|---|\n");
         for line in lines {
-            let ottla = cell((!line.ottla.is_nan()).then_some(line.ottla));
-            let (kafka, ratio) = (cell(line.kafka), cell(line.ratio));
+            let ottla = or_dash((!line.ottla.is_nan()).then_some(line.ottla));
+            let (kafka, ratio) = (or_dash(line.kafka), or_dash(line.ratio));
             text.push_str(&row([&line.figure, &ottla, &kafka, &ratio]));
         }
         text
@@ -102,6 +98,25 @@ pub fn median(values: &[f64]) -> Option<f64> {
         0 => None,
         count if count % 2 == 1 => Some(sorted[middle]),
         _ => Some((sorted[middle - 1] + sorted[middle]) / 2.0),
+    }
+}
+
+/// Returns the minimum, median and maximum.
+pub fn spread(samples: &[f64]) -> Option<[f64; 3]> {
+    let all = || samples.iter().copied();
+    Some([
+        all().reduce(f64::min)?,
+        median(samples)?,
+        all().reduce(f64::max)?,
+    ])
+}
+
+/// Formats the median, and the range if the samples differ.
+pub fn cell(samples: &[f64]) -> String {
+    match spread(samples).map(|three| three.map(short)) {
+        None => "-".to_owned(),
+        Some([least, median, most]) if least == most => median,
+        Some([least, median, most]) => format!("{median} ({least}–{most})"),
     }
 }
 

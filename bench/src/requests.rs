@@ -53,7 +53,6 @@ const PRICES: [(&str, f64); 4] = [
 
 pub fn run(plan: &Plan) -> Result<()> {
     plan.common.print(|places| {
-        std::fs::create_dir_all(&places.data)?;
         let s3 = S3::begin_in(&places.data).context("scripts/s3-server installs SeaweedFS")?;
         s3.wait_until_ready()?;
         let proxy = Proxy::start(s3.port, Duration::ZERO)?;

@@ -56,7 +56,6 @@ struct Run<'a> {
 
 pub fn run(plan: &Plan) -> Result<()> {
     plan.common.print(|places| {
-        std::fs::create_dir_all(&places.data)?;
         let s3 = S3::begin_in(&places.data).context("scripts/s3-server installs SeaweedFS")?;
         let bytes = plan.megabytes * 1_000_000;
         let small = Archive::write(places, bytes, plan.backups)?;
@@ -94,11 +93,11 @@ pub fn run(plan: &Plan) -> Result<()> {
     })
 }
 
-fn ottla(places: &Places, peer: &Peer, words: &[&str]) -> Result<String> {
-    let mut command = Command::new(&places.ottla);
+fn ottla(peer: &Peer, words: &[&str]) -> Result<String> {
+    let mut command = peer.ottla();
     command.env("AWS_ACCESS_KEY_ID", ACCESS_KEY);
     command.env("AWS_SECRET_ACCESS_KEY", SECRET);
-    printed(command.args(["-b", &peer.bootstrap]).args(words)).with_context(|| peer.log_tail())
+    printed(command.args(words)).with_context(|| peer.log_tail())
 }
 
 impl Archive {
@@ -129,9 +128,9 @@ impl Archive {
         wait_until_released(&peer).with_context(|| peer.log_tail())?;
         for number in 1..=backups {
             let value = number.to_string();
-            ottla(places, &peer, &["produce", SETTINGS, "-k", "key", &value])?;
+            ottla(&peer, &["produce", SETTINGS, "-k", "key", &value])?;
             client.commit(GROUP, SETTINGS, 0, number)?;
-            ottla(places, &peer, &["backup", "create", &url])?;
+            ottla(&peer, &["backup", "create", &url])?;
         }
         let history_end = client.end_offset(HISTORY, 0)?;
         peer.stop()?;
@@ -157,7 +156,7 @@ impl Run<'_> {
             ANY_DISK,
         ];
         let peer = Peer::start_with(Kind::Ottla, self.places, &settings)?;
-        let run = |words: &[&str]| ottla(self.places, &peer, words);
+        let run = |words: &[&str]| ottla(&peer, words);
         run(&["backup", "take-over"])?;
         let began = Instant::now();
         let plan = run(&["backup", "restore", &url, "--attach"])?;

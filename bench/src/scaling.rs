@@ -3,14 +3,15 @@
 //! are timed.
 
 use std::fmt::Write as _;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::{Instant, SystemTime};
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use ottla_client::values::epoch_ms;
 use rand::SeedableRng as _;
 use rand::seq::SliceRandom as _;
 
+use crate::http::printed;
 use crate::peer::{Kind, Peer, Places};
 use crate::report::Report;
 
@@ -18,14 +19,13 @@ const KEYS: [usize; 2] = [100_000, 1_000_000];
 const ROUNDS: usize = 3;
 const GETS: usize = 21;
 
-struct Run<'a> {
-    places: &'a Places,
+struct Run {
     peer: Peer,
 }
 
 pub fn run(places: &Places) -> Result<Report> {
     let peer = Peer::start_with(Kind::Ottla, places, &["ottla.durability=memory"])?;
-    let (mut run, mut report) = (Run { places, peer }, Report::default());
+    let (mut run, mut report) = (Run { peer }, Report::default());
     for round in 0..ROUNDS {
         let [few, many] = KEYS.map(|keys| run.diff_and_revert(&format!("t{round}-{keys}"), keys));
         for ((what, few), many) in ["diff", "revert"].into_iter().zip(few?).zip(many?) {
@@ -63,23 +63,16 @@ fn now_ms() -> Result<i64> {
     pause().map(|()| time_ms)
 }
 
-impl Run<'_> {
+impl Run {
     /// Runs a CLI command and returns its duration in seconds.
     fn ottla(&self, line: &str) -> Result<f64> {
         self.reading(line, Stdio::null())
     }
 
     fn reading(&self, line: &str, input: Stdio) -> Result<f64> {
-        let (began, mut command) = (Instant::now(), Command::new(&self.places.ottla));
-        command
-            .args(["-b", &self.peer.bootstrap])
-            .args(line.split(' '));
-        let output = command.stdin(input).stdout(Stdio::null()).output()?;
-        ensure!(
-            output.status.success(),
-            "{line}: {}",
-            String::from_utf8_lossy(&output.stderr)
-        );
+        let (began, mut command) = (Instant::now(), self.peer.ottla());
+        command.args(line.split(' '));
+        printed(command.stdin(input).stdout(Stdio::null()))?;
         Ok(began.elapsed().as_secs_f64())
     }
 

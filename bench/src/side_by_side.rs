@@ -113,10 +113,7 @@ fn run_once(plan: &Plan, kind: Kind, places: &Places, report: &mut Report) -> Re
     std::thread::sleep(Duration::from_secs(2));
     let idle = process::resident_bytes(peer.pid())? as f64 / 1e6;
     report.add(kind, "resident when idle, MB", idle);
-    let (_, cpu, _) = peer.cpu_of(|| {
-        std::thread::sleep(Duration::from_secs(5));
-        Ok(())
-    })?;
+    let ((), cpu, _) = peer.cpu_of(|| crate::nap(Duration::from_secs(5)))?;
     report.add(kind, "CPU when idle, % of a core", cpu / 5.0 * 100.0);
     both_sizes(plan, &peer, &Way::plain(&peer), report)?;
     compressed(plan, &peer, report)?;
@@ -236,16 +233,9 @@ fn fetch(
     batch_bytes: usize,
     total: f64,
 ) -> Result<drain::Outcome> {
-    let (batch, batch_records) = replay::batch(batch_bytes, RECORD_BYTES)?;
-    let load = drain::Load {
-        bootstrap: way.address.clone(),
-        topic: topic.to_owned(),
-        partition: 0,
-        fetch_bytes: 4 << 20,
-        total_bytes: total as u64,
-        batch_bytes: batch.len(),
-        batch_records,
-        end_offset: peer.client()?.end_offset(topic, 0)?,
-    };
+    let records = peer.client()?.end_offset(topic, 0)?.unsigned_abs();
+    let mut load = drain::Load::whole(&way.address, topic, batch_bytes, records)?;
+    load.fetch_bytes = 4 << 20;
+    load.total_bytes = total as u64;
     drain::run_with(&load, &way.access)
 }

@@ -3,6 +3,7 @@
 use anyhow::{Context as _, Result};
 use ottla_protocol::batch::Compression;
 
+use crate::paced::quantile_ms;
 use crate::process::Meter;
 use crate::{replay, wire};
 
@@ -39,28 +40,6 @@ pub struct Produce {
     pid: Option<u32>,
 }
 
-/// Returns CPU meters for the broker and for this process.
-fn meters(pid: Option<u32>) -> Result<[Meter; 2]> {
-    Ok([
-        Meter::start(pid.as_slice())?,
-        Meter::start(&[std::process::id()])?,
-    ])
-}
-
-fn print_rates(bytes: u64, seconds: f64, [broker, own]: [Meter; 2]) -> Result<()> {
-    let (broker, own) = (broker.seconds()?, own.seconds()?);
-    let gigabytes = bytes as f64 / 1e9;
-    println!(
-        "{gigabytes:.2} GB in {seconds:.2} s: {:.0} MB/s",
-        gigabytes * 1000.0 / seconds
-    );
-    println!("CPU-s/GB: client {:.2}", own / gigabytes);
-    if !broker.is_nan() {
-        println!("CPU-s/GB: broker {:.2}", broker / gigabytes);
-    }
-    Ok(())
-}
-
 pub fn produce(arguments: &Produce) -> Result<()> {
     let mut client = wire::Client::connect(&arguments.bootstrap)?;
     if client.end_offset(&arguments.topic, 0).is_err() {
@@ -70,7 +49,8 @@ pub fn produce(arguments: &Produce) -> Result<()> {
     let software = software
         .map(|text| text.split_once('/').context("--software is NAME/VERSION"))
         .transpose()?;
-    let meters = meters(arguments.pid)?;
+    let broker = Meter::start(arguments.pid.as_slice())?;
+    let own = Meter::start(&[std::process::id()])?;
     let outcome = replay::run(&replay::Load {
         bootstrap: arguments.bootstrap.clone(),
         topic: arguments.topic.clone(),
@@ -80,18 +60,22 @@ pub fn produce(arguments: &Produce) -> Result<()> {
         batch_bytes: arguments.batch_bytes,
         in_flight: arguments.in_flight,
         total_bytes: (arguments.gigabytes * 1e9) as u64,
+        time_max: None,
         acks: arguments.acks,
         codec: Compression::from_name(&arguments.codec).context("--codec: no such codec")?,
         software: software.map(|(name, version)| (name.to_owned(), version.to_owned())),
     })?;
-    print_rates(outcome.bytes, outcome.elapsed.as_secs_f64(), meters)?;
+    let (broker, own) = (broker.seconds()?, own.seconds()?);
+    let (gigabytes, seconds) = (outcome.bytes as f64 / 1e9, outcome.elapsed.as_secs_f64());
+    let rate = gigabytes * 1000.0 / seconds;
+    println!("{gigabytes:.2} GB in {seconds:.2} s: {rate:.0} MB/s");
+    println!("CPU-s/GB: client {:.2}", own / gigabytes);
+    if !broker.is_nan() {
+        println!("CPU-s/GB: broker {:.2}", broker / gigabytes);
+    }
     for quantile in [0.5, 0.99, 0.999] {
-        let micros = outcome.latency_us.value_at_quantile(quantile);
-        println!(
-            "answer p{}: {:.2} ms",
-            quantile * 100.0,
-            micros as f64 / 1000.0
-        );
+        let ms = quantile_ms(&outcome.latency_us, quantile);
+        println!("answer p{}: {ms:.2} ms", quantile * 100.0);
     }
     Ok(())
 }

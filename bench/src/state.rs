@@ -2,7 +2,6 @@
 //! map. The log is in the page cache. Apache Kafka has no equivalent.
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_client::cluster::{Access, ClientOptions, Cluster};
 use ottla_client::error::Error;
 use ottla_client::state::Remote;
 use ottla_state::query::Via;
@@ -20,9 +19,9 @@ use std::time::{Duration, Instant};
 use crate::paced::{Load, Paced, quantile_ms};
 use crate::peer::{Kind, Peer, Places};
 use crate::process::Steal;
-use crate::real_client;
 use crate::report::Report;
 use crate::target::Durability;
+use crate::{real_client, wire};
 
 const TOPIC: &str = "accounts";
 /// The topics to which the concurrent producer writes, named after their durability classes.
@@ -100,23 +99,13 @@ fn key(n: u64) -> String {
     format!("account-{n:08}")
 }
 
-fn connect(bootstrap: &str) -> Result<Cluster> {
-    Ok(Cluster::connect(ClientOptions {
-        access: Access::default(),
-        bootstrap: vec![bootstrap.to_owned()],
-        client_id: "bench".to_owned(),
-        timeout: Duration::from_secs(30),
-        log_notice: |remark| eprintln!("{remark}"),
-    })?)
-}
-
 /// Runs a query, and returns its result and its duration in seconds, including connecting.
 fn ask<T>(
     bootstrap: &str,
     work: impl FnOnce(&mut Remote<'_>) -> Result<T, StateError>,
 ) -> Result<(T, f64)> {
     let began = Instant::now();
-    let mut cluster = connect(bootstrap)?;
+    let mut cluster = wire::cluster(bootstrap)?;
     let found = work(&mut Remote::new(&mut cluster)).map_err(Error::from)?;
     Ok((found, began.elapsed().as_secs_f64()))
 }
@@ -151,7 +140,7 @@ fn beside_a_loop<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
 fn beside_digests<T>(bootstrap: &str, work: impl FnOnce() -> Result<T>) -> Result<T> {
     let is_over = AtomicBool::new(false);
     let reader = || {
-        let mut cluster = connect(bootstrap)?;
+        let mut cluster = wire::cluster(bootstrap)?;
         let mut brokers = Remote::new(&mut cluster).watched_by(|_, _| !is_over.load(Relaxed));
         while !is_over.load(Relaxed) {
             match digest(&mut brokers) {

@@ -7,12 +7,13 @@ use ottla_protocol::batch::RecordBatchView;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::{FetchRequest, FetchResponse, TopicName};
 use std::collections::BTreeSet;
-use std::ops::{Range, RangeInclusive};
+use std::ops::Range;
 use std::time::Instant;
 
 use crate::wire::{Client, EARLIEST, LATEST, LIMIT, text, with_retries};
 
-const FETCH_VERSION: i16 = 11;
+/// Fetch v11 names topics and is not flexible.
+pub(crate) const FETCH_VERSION: i16 = 11;
 /// The clients' default fetch size per partition.
 const FETCH_BYTES: i32 = 1 << 20;
 
@@ -75,16 +76,6 @@ pub fn agree(bootstrap: &str, topic: &str, acknowledged: u64, read: u64) -> Resu
     Ok(())
 }
 
-/// Like `agree`, after a load that was cut off: unacknowledged records may or may not be stored.
-pub fn between(bootstrap: &str, topic: &str, sent: RangeInclusive<u64>, read: u64) -> Result<()> {
-    let ends = ends(bootstrap, topic)?;
-    ensure!(
-        sent.contains(&read) && sent.contains(&ends) && read <= ends,
-        "{topic} is incomplete: {sent:?} acknowledged or sent, {ends} by end offsets, {read} read"
-    );
-    Ok(())
-}
-
 /// Adds a partition's records in `offsets`, at isolation level `level`, to `count`.
 pub fn read(
     client: &mut Client,
@@ -98,8 +89,8 @@ pub fn read(
     let mut deadline = Instant::now() + LIMIT;
     while offset < end {
         ensure!(Instant::now() < deadline, "nothing comes at {offset}");
-        let response: FetchResponse =
-            client.call(FETCH_VERSION, &fetch(topic, partition, level, offset))?;
+        let request = fetch(topic, partition, offset, FETCH_BYTES).with_isolation_level(level);
+        let response: FetchResponse = client.call(FETCH_VERSION, &request)?;
         let mut found = response.responses.into_iter().flat_map(|t| t.partitions);
         let found = found.next().context("an empty answer")?;
         ensure!(found.error_code == 0, "fetch: error {}", found.error_code);
@@ -130,17 +121,16 @@ pub fn read(
     Ok(())
 }
 
-fn fetch(topic: &str, partition: i32, level: i8, offset: i64) -> FetchRequest {
+pub(crate) fn fetch(topic: &str, partition: i32, offset: i64, max_bytes: i32) -> FetchRequest {
     let partition = FetchPartition::default()
         .with_partition(partition)
         .with_fetch_offset(offset)
-        .with_partition_max_bytes(FETCH_BYTES);
+        .with_partition_max_bytes(max_bytes);
     let topic = FetchTopic::default()
         .with_topic(TopicName(text(topic)))
         .with_partitions(vec![partition]);
     FetchRequest::default()
         .with_max_wait_ms(500)
         .with_min_bytes(1)
-        .with_isolation_level(level)
         .with_topics(vec![topic])
 }

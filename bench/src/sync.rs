@@ -48,31 +48,44 @@ fn open(folder: &Path, tail: Tail, len_bytes: u64) -> Result<File> {
     Ok(file)
 }
 
-/// Appends `rounds` times to each of the three kinds of file, and prints a table.
-pub fn run(folder: &Path, rounds: u32) -> Result<()> {
+/// The durations of the syncs and of the writes to one file, in microseconds.
+type Times = (Histogram<u64>, Histogram<u64>);
+
+/// Appends `rounds` times to a file of each kind, and returns the durations in the same order.
+fn measure(folder: &Path, tails: &[Tail], size: usize, rounds: u32) -> Result<Vec<Times>> {
     let folder = tempfile::tempdir_in(folder)?;
+    let payload = vec![b'x'; size];
+    let len_bytes = (size as u64 * u64::from(rounds)).next_multiple_of(1 << 20);
+    let mut files = Vec::new();
+    for tail in tails {
+        let times: Times = (Histogram::new(3)?, Histogram::new(3)?);
+        files.push((open(folder.path(), *tail, len_bytes)?, times));
+    }
+    for round in 0..u64::from(rounds) {
+        for (file, (syncs, writes)) in &mut files {
+            let began = Instant::now();
+            file.write_all_at(&payload, round * size as u64)?;
+            let written = Instant::now();
+            file.sync_data()?;
+            syncs.record(written.elapsed().as_micros() as u64)?;
+            writes.record((written - began).as_micros() as u64)?;
+        }
+    }
+    Ok(files.into_iter().map(|(_, times)| times).collect())
+}
+
+/// Returns the microseconds of the cheapest kind of sync: 4 KiB in a prewritten file.
+pub fn smallest_us(folder: &Path, rounds: u32) -> Result<Histogram<u64>> {
+    let mut times = measure(folder, &[Tail::Prewritten], SIZES_BYTES[0], rounds)?;
+    Ok(times.remove(0).0)
+}
+
+/// Measures each size with the three kinds of file, and prints a table.
+pub fn run(folder: &Path, rounds: u32) -> Result<()> {
     println!("| written before the sync | tail | median, us | 99th percentile, us | write, us |");
     println!("|---|---|---|---|---|");
     for size in SIZES_BYTES {
-        let payload = vec![b'x'; size];
-        let len_bytes = (size as u64 * u64::from(rounds)).next_multiple_of(1 << 20);
-        let mut files = Vec::new();
-        for tail in TAILS {
-            let file = open(folder.path(), tail, len_bytes)?;
-            let (syncs, writes) = (Histogram::<u64>::new(3)?, Histogram::<u64>::new(3)?);
-            files.push((tail, file, syncs, writes));
-        }
-        for round in 0..u64::from(rounds) {
-            for (_, file, syncs, writes) in &mut files {
-                let began = Instant::now();
-                file.write_all_at(&payload, round * size as u64)?;
-                let written = Instant::now();
-                file.sync_data()?;
-                syncs.record(written.elapsed().as_micros() as u64)?;
-                writes.record((written - began).as_micros() as u64)?;
-            }
-        }
-        for (tail, _, syncs, writes) in &files {
+        for (tail, (syncs, writes)) in TAILS.iter().zip(measure(folder, &TAILS, size, rounds)?) {
             println!(
                 "| {} KiB | {tail:?} | {} | {} | {} |",
                 size >> 10,

@@ -9,7 +9,6 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_client::cluster::{Access, ClientOptions, Cluster};
 use ottla_client::producer::{DeliveryResult, Producer};
 use ottla_client::record::Record;
 use ottla_state::Cut;
@@ -24,7 +23,7 @@ use crate::options::Common;
 use crate::peer::{Kind, Peer, Places};
 use crate::process::{Meter, peak_resident_bytes};
 use crate::report::{Report, median};
-use crate::wire::owned;
+use crate::wire::{self, owned};
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Plan {
@@ -91,7 +90,6 @@ impl Run {
     }
 
     fn start(places: &Places) -> Result<Run> {
-        std::fs::create_dir_all(&places.data)?;
         let directory = TempDir::with_prefix_in("tables-", std::path::absolute(&places.data)?)?;
         let url = format!("ottla.table.url={}", directory.path().display());
         let peer = Peer::start_with(Kind::Ottla, places, &[&url])?;
@@ -102,13 +100,7 @@ impl Run {
         let mut curl = Command::new("curl");
         let registered = printed(curl.args(["-sSf", "--noproxy", "*", "--json", &body, &url]))?;
         let schema_id = serde_json::from_str::<Value>(&registered)?["id"].as_i64();
-        let cluster = Cluster::connect(ClientOptions {
-            access: Access::default(),
-            bootstrap: vec![peer.bootstrap.clone()],
-            client_id: "bench".to_owned(),
-            timeout: Duration::from_secs(30),
-            log_notice: |remark| eprintln!("{remark}"),
-        })?;
+        let cluster = wire::cluster(&peer.bootstrap)?;
         Ok(Run {
             peer,
             directory,

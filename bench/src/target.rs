@@ -84,19 +84,17 @@ impl Target {
     }
 
     pub fn of(peer: &Peer, durability: Durability) -> Target {
-        Target {
-            scratch: Some(peer.folder().to_owned()),
-            log_dir: Some(peer.folder().join("data")),
-            ..Target::running(peer.kind, &peer.bootstrap, &[peer.pid()], durability)
-        }
+        Target::of_all(std::slice::from_ref(peer), durability)
     }
 
     /// Returns a target whose topics have a replica on each of `peers`.
     pub fn of_all(peers: &[Peer], durability: Durability) -> Target {
+        let (first, pids) = (&peers[0], Vec::from_iter(peers.iter().map(Peer::pid)));
         Target {
-            pids: peers.iter().map(Peer::pid).collect(),
+            scratch: Some(first.folder().to_owned()),
+            log_dir: Some(first.folder().join("data")),
             replicas: peers.len() as i16,
-            ..Target::of(&peers[0], durability)
+            ..Target::running(first.kind, &first.bootstrap, &pids, durability)
         }
     }
 

@@ -52,6 +52,12 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(600);
 /// The default of `remote.log.reader.threads`.
 const PARALLEL_DOWNLOADS: &str = "10";
 pub(crate) const ANY_DISK: &str = "ottla.disk.warning.free.bytes=0";
+/// The settings of a tiered topic that keeps almost nothing on the local disk.
+pub(crate) const RELEASED_AT_ONCE: [(&str, &str); 3] = [
+    ("remote.storage.enable", "true"),
+    ("local.retention.ms", "1000"),
+    ("file.delete.delay.ms", "0"),
+];
 
 struct Run<'a> {
     plan: &'a Plan,
@@ -61,7 +67,6 @@ struct Run<'a> {
 
 pub fn run(plan: &Plan) -> Result<()> {
     plan.common.print(|places| {
-        std::fs::create_dir_all(&places.data)?;
         let s3 = S3::begin_in(&places.data).context("scripts/s3-server installs SeaweedFS")?;
         s3.wait_until_ready()?;
         let mut run = Run {
@@ -94,11 +99,7 @@ impl Run<'_> {
             ANY_DISK,
         ];
         let peer = Peer::start_with(Kind::Ottla, places, &settings)?;
-        let settings = owned(&[
-            ("remote.storage.enable", "true"),
-            ("local.retention.ms", "1000"),
-            ("file.delete.delay.ms", "0"),
-        ]);
+        let settings = owned(&RELEASED_AT_ONCE);
         peer.client()?.create_topic(HISTORY, 1, &settings)?;
         peer.client()?.create_topic(LIVE, 1, &settings[..1])?;
         Ok(peer)
@@ -198,7 +199,7 @@ impl Run<'_> {
     fn latencies(&mut self, tiered: &Peer, local: &Peer) -> Result<()> {
         eprintln!("-- latency");
         let (_, alone) = self.p99_ms(local, || nap(self.plan.round))?;
-        let from_disk = || self.repeat(|| read_from_disk(local));
+        let from_disk = || repeat(self.plan.round, || read_from_disk(local));
         let ((bytes, elapsed), without) = self.p99_ms(local, from_disk)?;
         self.add("no tiering, no reader: produce p99, ms", alone);
         self.add("no tiering: produce p99, ms", without);
@@ -206,7 +207,7 @@ impl Run<'_> {
 
         let history = whole_history(tiered)?;
         let before = (self.proxy.uploaded_bytes(), self.proxy.downloaded_bytes());
-        let from_tier = || self.repeat(|| drain::run(&history));
+        let from_tier = || repeat(self.plan.round, || drain::run(&history));
         let ((bytes, elapsed), with) = self.p99_ms(tiered, from_tier)?;
         let uploaded = self.proxy.uploaded_bytes() - before.0;
         let downloaded = self.proxy.downloaded_bytes() - before.1;
@@ -220,15 +221,6 @@ impl Run<'_> {
             with / alone,
         );
         Ok(())
-    }
-
-    /// Reads the history until a round is over. Returns the bytes and the time.
-    fn repeat(&self, read: impl Fn() -> Result<drain::Outcome>) -> Result<(u64, Duration)> {
-        let (began, mut bytes) = (Instant::now(), 0);
-        while began.elapsed() < self.plan.round {
-            bytes += read()?.bytes;
-        }
-        Ok((bytes, began.elapsed()))
     }
 
     /// Runs the producer during `work`.
@@ -246,7 +238,19 @@ impl Run<'_> {
     }
 }
 
-fn rate(bytes: u64, elapsed: Duration) -> f64 {
+/// Reads the history until `span` is over. Returns the bytes and the time.
+pub(crate) fn repeat(
+    span: Duration,
+    read: impl Fn() -> Result<drain::Outcome>,
+) -> Result<(u64, Duration)> {
+    let (began, mut bytes) = (Instant::now(), 0);
+    while began.elapsed() < span {
+        bytes += read()?.bytes;
+    }
+    Ok((bytes, began.elapsed()))
+}
+
+pub(crate) fn rate(bytes: u64, elapsed: Duration) -> f64 {
     bytes as f64 / 1e6 / elapsed.as_secs_f64()
 }
 
@@ -256,23 +260,12 @@ pub(crate) fn fill(peer: &Peer, bytes: u64) -> Result<()> {
 }
 
 /// Returns a load that reads the history once.
-fn whole_history(peer: &Peer) -> Result<drain::Load> {
-    let (batch, batch_records) = replay::batch(BATCH_BYTES, 1000)?;
-    let end_offset = peer.client()?.wait_for_ends(HISTORY, 1)?[0];
-    let batches = end_offset.unsigned_abs() / u64::from(batch_records);
-    Ok(drain::Load {
-        bootstrap: peer.bootstrap.clone(),
-        topic: HISTORY.to_owned(),
-        partition: 0,
-        fetch_bytes: 1 << 20,
-        total_bytes: batches * batch.len() as u64,
-        batch_bytes: batch.len(),
-        batch_records,
-        end_offset,
-    })
+pub(crate) fn whole_history(peer: &Peer) -> Result<drain::Load> {
+    let records = peer.client()?.wait_for_ends(HISTORY, 1)?[0].unsigned_abs();
+    drain::Load::whole(&peer.bootstrap, HISTORY, BATCH_BYTES, records)
 }
 
-fn read_from_disk(peer: &Peer) -> Result<drain::Outcome> {
+pub(crate) fn read_from_disk(peer: &Peer) -> Result<drain::Outcome> {
     chill(&peer.folder().join(format!("data/{HISTORY}-0")))?;
     drain::run(&whole_history(peer)?)
 }

@@ -1,13 +1,13 @@
 //! Produce and fetch over TLS and without it, on the same process of each broker. Both use TLS 1.3
 //! with AES-256-GCM, which each would choose by itself.
 
-use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::Result;
 use ottla_client::blocking::Access;
 use ottla_security::tls::Settings;
 
+use crate::http::printed;
 use crate::options::Common;
 use crate::peer::{Kind, Peer, Places, free_port};
 use crate::side_by_side::{self, Way, both_sizes};
@@ -33,43 +33,34 @@ pub fn run(plan: &Plan) -> Result<()> {
         durability: Durability::Memory,
     };
     plan.common.say(plan.durability);
-    let folder = tempfile::tempdir()?;
-    let store = folder.path().join("broker.pem");
-    let pem = self_signed()?;
-    std::fs::write(&store, &pem)?;
-    let settings = Settings::new(|key| (key == "ssl.ca.pem").then_some(&*pem));
-    let access = Access {
-        tls: Some(settings.with_files(|path| Err(path.to_owned()))?.client()?),
-        ..Access::default()
-    };
     plan.common
         .run_alternately(plan.pairs, |kind, places, report| {
-            let secure = Way {
-                name: " over TLS",
-                address: format!("127.0.0.1:{}", free_port()?),
-                access: access.clone(),
-            };
-            let mut peer = start(places, kind, &secure.address, &store)?;
+            let (mut peer, secure) = start(kind, places, &[])?;
             both_sizes(plan, &peer, &Way::plain(&peer), report)?;
             both_sizes(plan, &peer, &secure, report)?;
             peer.stop().map(drop)
         })
 }
 
-/// Generates a private key and its self-signed certificate, in PEM format.
-fn self_signed() -> Result<String> {
+/// Starts a broker with a plain listener and a TLS listener, which it returns too.
+pub(crate) fn start(kind: Kind, places: &Places, further: &[String]) -> Result<(Peer, Way)> {
     let words = "req -x509 -newkey rsa:2048 -nodes -keyout - -subj /CN=broker -addext \
                  subjectAltName=IP:127.0.0.1";
-    let made = Command::new("openssl").args(words.split(' ')).output();
-    let made = made.context("cannot run openssl")?;
-    ensure!(made.status.success(), "{}", made.stderr.escape_ascii());
-    Ok(String::from_utf8(made.stdout)?)
-}
-
-fn start(places: &Places, kind: Kind, secure: &str, store: &Path) -> Result<Peer> {
+    let pem = printed(Command::new("openssl").args(words.split(' ')))?;
+    let trust = Settings::new(|key| (key == "ssl.ca.pem").then_some(&*pem));
+    let secure = Way {
+        name: " over TLS",
+        address: format!("127.0.0.1:{}", free_port()?),
+        access: Access {
+            tls: Some(trust.with_files(|path| Err(path.to_owned()))?.client()?),
+            ..Access::default()
+        },
+    };
+    let store = tempfile::NamedTempFile::new()?;
+    std::fs::write(&store, &pem)?;
     let (port, second_port) = (free_port()?, free_port()?);
-    let clients = format!("PLAINTEXT://127.0.0.1:{port},SSL://{secure}");
-    let settings = vec![
+    let clients = format!("PLAINTEXT://127.0.0.1:{port},SSL://{}", secure.address);
+    let mut settings = vec![
         match kind {
             Kind::Ottla => format!("listeners={clients}"),
             Kind::ApacheKafka => {
@@ -80,7 +71,10 @@ fn start(places: &Places, kind: Kind, secure: &str, store: &Path) -> Result<Peer
         "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SSL:SSL".into(),
         "ssl.cipher.suites=TLS_AES_256_GCM_SHA384".into(),
         "ssl.keystore.type=PEM".into(),
-        format!("ssl.keystore.location={}", store.display()),
+        format!("ssl.keystore.location={}", store.path().display()),
     ];
-    Peer::start_at(kind, places, port, second_port, settings)
+    settings.extend_from_slice(further);
+    let mut peer = Peer::start_at(kind, places, port, second_port, settings)?;
+    peer.key_store = Some(store);
+    Ok((peer, secure))
 }

@@ -3,7 +3,7 @@
 //! With a rate the load is an open loop: record n is due n / rate after the start, and its latency
 //! is measured from then, whenever it could be sent. A first record to each partition opens the
 //! connections before timing starts. A run fails unless every sent record is acknowledged, stored
-//! and read; only a load with a [`Load::cutoff`] may end with unacknowledged records.
+//! and read.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use hdrhistogram::Histogram;
@@ -17,10 +17,10 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
-use crate::gauge::{Gauge, Usage};
+use crate::process::Meter;
 use crate::replay::histogram;
 use crate::target::Target;
-use crate::wire::{LIMIT, with_retries};
+use crate::wire::LIMIT;
 use crate::{joined, real_client, stored};
 
 /// The record number given to the first records, which open the connections.
@@ -36,11 +36,6 @@ pub struct Load<'a> {
     pub record_bytes: usize,
     /// Records per second over all producers. Without a rate they send as fast as possible.
     pub rate: Option<f64>,
-    /// The time limits of the load. Supported only by [`append`], and without consumers.
-    pub cutoff: Option<Cutoff>,
-    /// The maximum number of partitions that get an unmeasured first record, which opens the
-    /// connection.
-    pub first_partitions: i32,
     /// Whether records have keys. Without keys they go to the partitions round-robin.
     pub keyed: bool,
     /// Values are JSON, not random bytes.
@@ -53,17 +48,6 @@ pub struct Load<'a> {
     pub settings: &'a [(&'a str, &'a str)],
 }
 
-/// Limits a load that the broker cannot keep up with. Both times are measured from the load's
-/// start.
-#[derive(Clone, Copy, Debug)]
-pub struct Cutoff {
-    /// No record is sent after this time.
-    pub sending: Duration,
-    /// Responses after this time are ignored. In an open loop, an unacknowledged record gets the
-    /// latency that it has reached by then.
-    pub waiting: Duration,
-}
-
 impl Load<'_> {
     pub const PLAIN: Load<'static> = Load {
         partitions: 1,
@@ -72,8 +56,6 @@ impl Load<'_> {
         records: 0,
         record_bytes: 1000,
         rate: None,
-        cutoff: None,
-        first_partitions: i32::MAX,
         keyed: false,
         json: false,
         expires: false,
@@ -97,7 +79,7 @@ impl Load<'_> {
 
     /// Returns the number of first records, which open the connections.
     pub fn first_records(&self) -> u64 {
-        self.producers as u64 * self.partitions.min(self.first_partitions) as u64
+        self.producers as u64 * self.partitions as u64
     }
 
     /// Returns the number of records that the topic has at the end.
@@ -106,14 +88,15 @@ impl Load<'_> {
     }
 }
 
+pub struct Usage {
+    pub seconds: f64,
+    /// The brokers' CPU time.
+    pub cpu_seconds: f64,
+}
+
 pub struct Outcome {
     /// The resource usage from the first record until all have arrived.
     pub used: Usage,
-    /// The acknowledged records, including the first records.
-    pub acknowledged: u64,
-    /// The records that were sent but unacknowledged at the cutoff. They may have been stored.
-    pub unanswered: u64,
-    /// The stored records. Empty after [`append`].
     pub stored: stored::Count,
     /// The latency from when a record was due until its acknowledgement.
     pub produce_us: Histogram<u64>,
@@ -133,8 +116,7 @@ struct Arrivals {
 
 impl Arrivals {
     fn new(load: &Load<'_>) -> Result<Arrivals> {
-        let keeps = load.lag || (load.cutoff.is_some() && load.rate.is_some());
-        let kept = if keeps { load.records } else { 0 };
+        let kept = if load.lag { load.records } else { 0 };
         Ok(Arrivals {
             count: AtomicU64::new(0),
             late_us: Mutex::new(histogram()?),
@@ -150,7 +132,6 @@ impl Arrivals {
 /// The state shared by the threads of a run.
 struct Run {
     rate: Option<f64>,
-    cutoff: Option<Cutoff>,
     began: OnceLock<Instant>,
     /// The first failure, which stops all threads.
     failure: OnceLock<String>,
@@ -175,26 +156,6 @@ impl Run {
         at.count.fetch_add(1, SeqCst);
     }
 
-    fn is_past(&self, time: fn(Cutoff) -> Duration) -> bool {
-        let both = self.began.get().zip(self.cutoff);
-        both.is_some_and(|(began, cutoff)| began.elapsed() >= time(cutoff))
-    }
-
-    fn has_given_up(&self) -> bool {
-        self.is_past(|cutoff| cutoff.waiting)
-    }
-
-    /// Records the latency up to now for all unacknowledged records, including those never sent.
-    fn count_the_unanswered(&self) {
-        let at = &self.acknowledged;
-        for (number, slot) in at.each_late_us.iter().enumerate() {
-            if let Some(due) = self.due(number).filter(|_| slot.load(SeqCst) == 0) {
-                at.late_us()
-                    .saturating_record(due.elapsed().as_micros() as u64);
-            }
-        }
-    }
-
     fn fail(&self, error: &impl std::fmt::Display) {
         self.failure.get_or_init(|| format!("{error:#}"));
     }
@@ -207,7 +168,7 @@ impl Run {
         let deadline = Instant::now() + 2 * LIMIT;
         let consumed = self.consumed.iter().map(|one| ("read", one));
         for (what, at) in std::iter::once(("acknowledged", &self.acknowledged)).chain(consumed) {
-            while at.count.load(SeqCst) < records && !self.has_given_up() {
+            while at.count.load(SeqCst) < records {
                 self.goes_on()?;
                 ensure!(
                     Instant::now() < deadline,
@@ -230,7 +191,6 @@ impl ProducerContext for Deliveries {
 
     fn delivery(&self, result: &DeliveryResult<'_>, number: usize) {
         match result {
-            _ if self.0.has_given_up() => {}
             Ok(_) => self.0.arrived(&self.0.acknowledged, number),
             Err((error, _)) => self.0.fail(error),
         }
@@ -241,12 +201,8 @@ type Producer = BaseProducer<Deliveries>;
 
 /// Runs the load on a new topic.
 pub fn run(target: &Target, load: &Load<'_>) -> Result<Outcome> {
-    run_on(
-        target,
-        &target.topic(load.partitions, &[])?,
-        load,
-        || Ok(()),
-    )
+    let topic = target.topic(load.partitions, &[])?;
+    run_on(target, &topic, load, || Ok(()))
 }
 
 /// Runs the load on an empty topic. `meanwhile` is called once timing has started.
@@ -256,46 +212,25 @@ pub fn run_on(
     load: &Load<'_>,
     meanwhile: impl FnOnce() -> Result<()>,
 ) -> Result<Outcome> {
-    let mut done = append(target, topic, load, meanwhile)?;
-    done.stored = stored::count(&target.bootstrap, topic)?;
-    let read = done.stored.records + if load.expires { done.stored.deleted } else { 0 };
-    stored::agree(&target.bootstrap, topic, done.acknowledged, read)?;
-    Ok(done)
-}
-
-/// Like `run_on`, but leaves checking the stored records to the caller. A load without consumers
-/// can therefore use a non-empty topic.
-pub fn append(
-    target: &Target,
-    topic: &str,
-    load: &Load<'_>,
-    meanwhile: impl FnOnce() -> Result<()>,
-) -> Result<Outcome> {
     let consumed = (0..load.consumers).map(|_| Arrivals::new(load));
     let run = &Arc::new(Run {
         rate: load.rate,
-        cutoff: load.cutoff,
         began: OnceLock::new(),
         failure: OnceLock::new(),
         acknowledged: Arrivals::new(load)?,
         consumed: consumed.collect::<Result<_>>()?,
     });
     let bootstrap = &target.bootstrap;
-    let (used, sent) = std::thread::scope(|scope| {
+    let used = std::thread::scope(|scope| {
         for at in &run.consumed {
             scope.spawn(move || consume(bootstrap, topic, load, run, at).map_err(|e| run.fail(&e)));
         }
         produce(target, topic, load, run, meanwhile).inspect_err(|error| run.fail(error))
     })?;
     run.goes_on()?;
-    let acknowledged = run.acknowledged.count.load(SeqCst);
-    if acknowledged < sent {
-        // A producer keeps sending until its polling thread has dropped it.
-        with_retries(|| {
-            ensure!(Arc::strong_count(run) == 1, "a producer does not end");
-            Ok(())
-        })?;
-    }
+    let stored = stored::count(bootstrap, topic)?;
+    let read = stored.records + if load.expires { stored.deleted } else { 0 };
+    stored::agree(bootstrap, topic, run.acknowledged.count.load(SeqCst), read)?;
     let (mut end_to_end_us, mut lag_us) = (histogram()?, histogram()?);
     for at in &run.consumed {
         end_to_end_us.add(&*at.late_us())?;
@@ -306,43 +241,42 @@ pub fn append(
     let produce_us = run.acknowledged.late_us().clone();
     Ok(Outcome {
         used,
-        acknowledged,
-        unanswered: sent - acknowledged,
-        stored: stored::Count::default(),
+        stored,
         produce_us,
         end_to_end_us,
         lag_us,
     })
 }
 
-/// Returns the resource usage until all records had arrived, and the number of records sent.
+/// Returns the resource usage until all records had arrived.
 fn produce(
     target: &Target,
     topic: &str,
     load: &Load<'_>,
     run: &Arc<Run>,
     meanwhile: impl FnOnce() -> Result<()>,
-) -> Result<(Usage, u64)> {
+) -> Result<Usage> {
     let producers = (0..load.producers).map(|_| producer(&target.bootstrap, topic, load, run));
     let producers = producers.collect::<Result<Vec<_>>>()?;
     run.wait_for(load.first_records())?;
     let values = &values(load);
     // Allow for keys and record framing too.
     target.writing(load.bytes() + load.records * 20, || {
-        let gauge = Gauge::start(target)?;
-        run.began.get_or_init(Instant::now);
-        let sent = std::thread::scope(|scope| {
+        let meter = Meter::start(&target.pids)?;
+        let began = run.began.get_or_init(Instant::now);
+        std::thread::scope(|scope| {
             let senders = producers.iter().enumerate().map(|(index, producer)| {
                 scope.spawn(move || send(index, producer, topic, load, values, run))
             });
             let senders: Vec<_> = senders.collect();
             meanwhile()?;
-            senders.into_iter().map(joined).sum::<Result<u64>>()
+            senders.into_iter().try_for_each(joined)
         })?;
-        let sent = load.first_records() + sent;
-        run.wait_for(sent)?;
-        run.count_the_unanswered();
-        Ok((gauge.read()?, sent))
+        run.wait_for(load.all_records())?;
+        Ok(Usage {
+            seconds: began.elapsed().as_secs_f64(),
+            cpu_seconds: meter.seconds()?,
+        })
     })
 }
 
@@ -377,7 +311,7 @@ fn producer(
         }
     });
     let value = FIRST.to_be_bytes();
-    for partition in 0..load.partitions.min(load.first_partitions) {
+    for partition in 0..load.partitions {
         let record = BaseRecord::<[u8], [u8], _>::with_opaque_to(topic, FIRST);
         let sent = producer.send(record.partition(partition).payload(&value));
         sent.map_err(|(error, _)| error)?;
@@ -406,7 +340,7 @@ fn values(load: &Load<'_>) -> Vec<Vec<u8>> {
     (0..251).map(value).collect()
 }
 
-/// Sends one producer's share of the records, and returns how many it sent.
+/// Sends one producer's share of the records.
 fn send(
     index: usize,
     producer: &Producer,
@@ -414,14 +348,10 @@ fn send(
     load: &Load<'_>,
     values: &[Vec<u8>],
     run: &Run,
-) -> Result<u64> {
-    let (mut value, mut sent) = (Vec::new(), 0);
-    let is_over = || run.is_past(|cutoff| cutoff.sending);
+) -> Result<()> {
+    let mut value = Vec::new();
     for number in (index..load.records as usize).step_by(load.producers) {
         run.goes_on()?;
-        if is_over() {
-            break;
-        }
         let key = number.to_be_bytes();
         value.clone_from(&values[number % values.len()]);
         if load.consumers > 0 {
@@ -440,15 +370,11 @@ fn send(
                 error.rdkafka_error_code() == Some(RDKafkaErrorCode::QueueFull),
                 error
             );
-            if is_over() {
-                return Ok(sent);
-            }
             record = back;
             std::thread::sleep(Duration::from_millis(2));
         }
-        sent += 1;
     }
-    Ok(sent)
+    Ok(())
 }
 
 fn consume(bootstrap: &str, topic: &str, load: &Load<'_>, run: &Run, at: &Arrivals) -> Result<()> {

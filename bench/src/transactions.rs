@@ -10,19 +10,18 @@ use anyhow::{Context as _, Result, bail, ensure};
 use hdrhistogram::Histogram;
 use ottla_client::blocking::Client;
 use ottla_protocol::batch::BatchBuilder;
-use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::messages::{
     self, EndTxnRequest, EndTxnResponse, FindCoordinatorRequest, FindCoordinatorResponse,
-    InitProducerIdRequest, InitProducerIdResponse, ProduceRequest, ProduceResponse, TopicName,
-    TransactionalId,
+    InitProducerIdRequest, InitProducerIdResponse, ProduceResponse, TransactionalId,
 };
 use ottla_protocol::types::ProducerId;
 use std::time::{Duration, Instant};
 
+use crate::paced::quantile_ms;
 use crate::report::Report;
-use crate::stored;
 use crate::target::{Target, unique_name};
-use crate::wire::{LIMIT, text, with_retries};
+use crate::wire::{LIMIT, produce_request, text, with_retries};
+use crate::{replay, stored};
 
 /// One in this many transactions is aborted in the topic that is read.
 const ABORT_EVERY: usize = 10;
@@ -94,19 +93,10 @@ impl Producer {
             for _ in (index..RECORDS).step_by(PARTITIONS as usize) {
                 batch.append(1_700_000_000_000, None, Some(&[b'x'; 100]), &[]);
             }
-            let records = batch.build().context("a batch")?.freeze();
-            Ok(PartitionProduceData::default()
-                .with_index(index)
-                .with_records(Some(records)))
+            Ok((index, batch.build().context("a batch")?.freeze()))
         });
-        let topic = TopicProduceData::default()
-            .with_name(TopicName(text(topic)))
-            .with_partition_data(partitions.collect::<Result<_>>()?);
-        let produce = ProduceRequest::default()
-            .with_transactional_id(Some(self.id.clone()))
-            .with_acks(-1)
-            .with_timeout_ms(30_000)
-            .with_topic_data(vec![topic]);
+        let produce = produce_request(topic, -1, partitions.collect::<Result<Vec<_>>>()?)
+            .with_transactional_id(Some(self.id.clone()));
         let client = &mut self.client;
         settled(|| {
             let response: ProduceResponse = client.call(PRODUCE_VERSION, &produce)?;
@@ -140,23 +130,14 @@ fn commit_for(
     duration: Duration,
 ) -> Result<Histogram<u64>> {
     let until = Instant::now() + duration;
-    let work = |producer: &mut Producer| -> Result<Histogram<u64>> {
-        let mut took_us = Histogram::new_with_bounds(1, 60_000_000, 3)?;
+    replay::on_threads(producers, |producer| {
+        let mut took_us = replay::histogram()?;
         while Instant::now() < until {
             let began = Instant::now();
             producer.transaction(topic, true)?;
             let _ = took_us.record(began.elapsed().as_micros() as u64);
         }
         Ok(took_us)
-    };
-    std::thread::scope(|scope| {
-        let running = producers.iter_mut().map(|one| scope.spawn(|| work(one)));
-        let running: Vec<_> = running.collect();
-        let mut all = Histogram::new_with_bounds(1, 60_000_000, 3)?;
-        for one in running {
-            all.add(crate::joined(one)?)?;
-        }
-        Ok(all)
     })
 }
 
@@ -182,7 +163,7 @@ pub fn measure(
     row("transactions/s", count as f64 / elapsed.as_secs_f64());
     row("broker CPU, ms each", cpu * 1e3 / count as f64);
     for (name, quantile) in [("median", 0.5), ("99th percentile", 0.99)] {
-        let ms = took_us.value_at_quantile(quantile) as f64 / 1e3;
+        let ms = quantile_ms(&took_us, quantile);
         row(&format!("a transaction takes, ms: {name}"), ms);
     }
     check(target, &topic, before + count)?;

@@ -2,23 +2,29 @@
 //! groups.
 
 use anyhow::{Context as _, Result, anyhow, ensure};
+use bytes::Bytes;
 use ottla_client::blocking;
+use ottla_client::cluster::{Access, ClientOptions, Cluster};
+use ottla_protocol::messages::metadata_request::MetadataRequestTopic;
+use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::messages::{
     self, ApiVersionsRequest, ApiVersionsResponse, CreateTopicsRequest, CreateTopicsResponse,
     FindCoordinatorRequest, FindCoordinatorResponse, GroupId, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse, ListGroupsRequest, ListGroupsResponse, ListOffsetsRequest,
     ListOffsetsResponse, MetadataRequest, MetadataResponse, OffsetCommitRequest,
-    OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse, Request, Response, StrBytes,
-    TopicName,
+    OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse, ProduceRequest, Request,
+    Response, StrBytes, TopicName,
 };
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use crate::peer::Kind;
 
-const CLIENT_ID: &str = "ottla-bench";
+pub(crate) const CLIENT_ID: &str = "ottla-bench";
 /// The timeout for any operation on a healthy broker.
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
+/// Produce v8 names topics and is not flexible: short, and served by every broker since 2.4.
+pub(crate) const PRODUCE_VERSION: i16 = 8;
 /// The special ListOffsets timestamps for the end and the start of a log.
 pub(crate) const LATEST: i64 = -1;
 pub(crate) const EARLIEST: i64 = -2;
@@ -140,15 +146,18 @@ impl Client {
         })
     }
 
-    /// Returns the partitions by their leader's address. Fails unless each has `in_sync` replicas
-    /// in its ISR.
-    pub fn leaders(&mut self, topic: &str, in_sync: usize) -> Result<BTreeMap<String, Vec<i32>>> {
-        let wanted = messages::metadata_request::MetadataRequestTopic::default()
-            .with_name(Some(topic_name(topic)));
+    pub(crate) fn metadata(&mut self, topic: &str) -> Result<MetadataResponse> {
+        let wanted = MetadataRequestTopic::default().with_name(Some(topic_name(topic)));
         let request = MetadataRequest::default()
             .with_topics(Some(vec![wanted]))
             .with_allow_auto_topic_creation(false);
-        let response: MetadataResponse = self.call(4, &request)?;
+        self.call(4, &request)
+    }
+
+    /// Returns the partitions by their leader's address. Fails unless each has `in_sync` replicas
+    /// in its ISR.
+    pub fn leaders(&mut self, topic: &str, in_sync: usize) -> Result<BTreeMap<String, Vec<i32>>> {
+        let response = self.metadata(topic)?;
         let mut leaders = BTreeMap::<_, Vec<_>>::new();
         for partition in response.topics.iter().flat_map(|one| &one.partitions) {
             let index = partition.partition_index;
@@ -332,6 +341,17 @@ impl Client {
     }
 }
 
+/// Connects Ottla's own client, which has a producer and reads states.
+pub(crate) fn cluster(bootstrap: &str) -> Result<Cluster> {
+    Ok(Cluster::connect(ClientOptions {
+        access: Access::default(),
+        bootstrap: vec![bootstrap.to_owned()],
+        client_id: "bench".to_owned(),
+        timeout: Duration::from_secs(30),
+        log_notice: |remark| eprintln!("{remark}"),
+    })?)
+}
+
 /// The config resource type of a topic.
 const TOPIC_RESOURCE: i8 = 2;
 const BROKER_RESOURCE: i8 = 4;
@@ -348,6 +368,26 @@ pub(crate) fn with_retries<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<
             other => return other,
         }
     }
+}
+
+/// Returns a request with a batch for each of some partitions of one topic.
+pub(crate) fn produce_request(
+    topic: &str,
+    acks: i16,
+    batches: impl IntoIterator<Item = (i32, Bytes)>,
+) -> ProduceRequest {
+    let partitions = batches.into_iter().map(|(index, batch)| {
+        PartitionProduceData::default()
+            .with_index(index)
+            .with_records(Some(batch))
+    });
+    let topic = TopicProduceData::default()
+        .with_name(topic_name(topic))
+        .with_partition_data(partitions.collect());
+    ProduceRequest::default()
+        .with_acks(acks)
+        .with_timeout_ms(30_000)
+        .with_topic_data(vec![topic])
 }
 
 pub(crate) fn owned(settings: &[(&str, &str)]) -> Vec<(String, String)> {

@@ -34,25 +34,45 @@ fn on_a_slow_disk_every_answer_waits_for_the_delay() {
     assert!(least_us >= 30_000, "{least_us}");
 }
 
-#[test]
-fn a_row_is_saved_with_its_bare_loop_and_aims_stay_off_the_page() {
-    require!(STRACE);
-    let folder = tempfile::tempdir().unwrap();
-    let output = Command::new(BENCH)
-        .args("defaults --rows 1 --brokers 1 --sides slow --seconds 0.1 --data".split(' '))
-        .arg(folder.path())
-        .output()
-        .unwrap();
+/// Runs the command, and returns its output and the page. It fails if a record is lost.
+fn defaults(folder: &Path, words: &str) -> (String, String) {
+    let mut command = Command::new(BENCH);
+    command.arg("defaults").args(words.split(' '));
+    command.arg("--data").arg(folder).arg("--out").arg(folder);
+    let output = command.output().unwrap();
     let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert!(output.status.success(), "{said}");
-    let read = |name| std::fs::read_to_string(folder.path().join(name)).unwrap();
-    let rows: serde_json::Value = serde_json::from_str(&read("defaults.json")).unwrap();
-    let figures = &rows[0]["figures"];
+    let page = std::fs::read_to_string(folder.join("defaults.md")).unwrap();
+    (said, page)
+}
+
+#[test]
+fn a_part_rewrites_only_its_section_and_aims_stay_off_the_page() {
+    require!(STRACE);
+    let folder = tempfile::tempdir().unwrap();
+    let words = "--rows 1 --brokers 1 --sides slow --seconds 0.1 --pairs 1";
+    let (said, first) = defaults(folder.path(), words);
+    assert!(first.contains("| figure | Ottla, slow disk |"), "{first}");
+    assert!(first.contains("| broker CPU, % of a core |"), "{first}");
+    let (_, rest) = first.split_once("median of a sync, ms: ").unwrap();
+    let sync_ms: f64 = rest.lines().next().unwrap().parse().unwrap();
+    assert!(sync_ms >= 2.0, "{first}");
+    assert!(said.contains("plus two syncs") && !first.contains("plus two"));
+    let (_, page) = defaults(folder.path(), "idle --scale 0.001 --pairs 1");
     assert!(
-        figures["bare"]["sync_ms"].as_f64().unwrap() > 2.0,
-        "{figures}"
+        page.starts_with(&first) && page.contains("10 topics of 10 "),
+        "{page}"
     );
-    let page = read("defaults.md");
-    assert!(page.contains("| 1 | 1 | Ottla, slow disk |"), "{page}");
-    assert!(said.contains("Aim 5") && !page.contains("Aim"), "{said}");
+}
+
+/// The cases with one broker are left out, because a new tier waits for 20 s before it uploads.
+#[test]
+fn the_peak_and_the_neighbours_on_three_brokers_get_their_figures() {
+    let folder = tempfile::tempdir().unwrap();
+    let small = "--only ottla --scale 0.001 --pairs 1";
+    defaults(folder.path(), &format!("peak {small}"));
+    let (_, page) = defaults(folder.path(), &format!("neighbours --brokers 3 {small}"));
+    for row in ["over TLS, MB/s |", "| a bulk producer", "| a move"] {
+        assert!(page.contains(row), "{page}");
+    }
 }

@@ -105,9 +105,6 @@ fn one_record_too_few_or_too_many_is_incomplete() {
     let check = |acknowledged| stored::check(&peer.bootstrap, &topic, acknowledged);
     check(10).unwrap();
     assert!(check(9).is_err() && check(11).is_err());
-    let between = |sent| stored::between(&peer.bootstrap, &topic, sent, 10);
-    between(9..=11).unwrap();
-    assert!(between(8..=9).is_err() && between(11..=12).is_err());
     let first = DeleteRecordsTopic::default()
         .with_name(TopicName(topic.clone().into()))
         .with_partitions(vec![DeleteRecordsPartition::default().with_offset(1)]);

@@ -1,154 +1,82 @@
 //! The performance targets. They are printed for developers and appear on no page.
 
-use super::rows::{Figures, RATES, Row, Rows, Shape, Side};
+use super::Part;
+use super::neighbours::ALONE;
+use super::results::{CPU, Figure, MEMORY, P99, SYNC, Section};
+use super::run::Side;
 use crate::pages::head;
-use crate::report::short;
+use crate::report::{median, short};
 
-/// One measured figure and its target bound.
-struct Line {
-    case: String,
-    figure: f64,
-    bound: f64,
-    /// How the bound was derived.
-    basis: String,
+/// A measured value and its bound.
+struct Aim {
+    words: &'static str,
+    value: Option<f64>,
+    bound: Option<f64>,
 }
 
-/// Returns the lines that one row adds to a target, or `None` if a required figure was not
-/// measured.
-type Lines = fn(&Rows, &Row, &Figures) -> Option<Vec<Line>>;
+/// Returns the aims for the first column of a figure. Only those of the peak are lower bounds.
+fn aims(section: &Section, figure: &Figure) -> Vec<Aim> {
+    let own = median(figure.of(&section.columns[0]));
+    let aim = |words, value, bound| Aim {
+        words,
+        value,
+        bound,
+    };
+    let times = |words, side: Side, bound| {
+        aim(
+            words,
+            median(&section.ratios(figure, side.name())),
+            Some(bound),
+        )
+    };
+    let plus_syncs = |words, column: &str, syncs: f64| {
+        let sync_ms = section.notes.get(SYNC).and_then(|samples| median(samples));
+        let other = median(figure.of(column)).filter(|_| !section.behind.contains(column));
+        let bound = other.zip(sync_ms).map(|(ms, sync_ms)| ms + syncs * sync_ms);
+        aim(words, own, bound)
+    };
+    match (section.part, figure.name.as_str()) {
+        (Part::Peak, _) => vec![
+            times("times Kafka's", Side::Kafka, 1.5),
+            times("times Kafka's at equal durability", Side::KafkaSync, 3.0),
+        ],
+        (Part::Neighbours, _) => vec![plus_syncs("alone plus three syncs", ALONE, 3.0)],
+        (Part::Idle, CPU) => vec![aim("absolute", own, Some(1.0))],
+        (Part::Idle, MEMORY) => vec![aim("absolute", own, Some(200.0))],
+        (part, CPU) if part.brokers() == 1 => vec![times("times Kafka's", Side::Kafka, 0.25)],
+        (_, CPU) => vec![times("times Kafka's", Side::Kafka, 0.125)],
+        (_, P99) => vec![plus_syncs(
+            "Kafka's plus two syncs",
+            Side::Kafka.name(),
+            2.0,
+        )],
+        _ => Vec::new(),
+    }
+}
 
-/// Each target's description, whether its bound is an upper limit, and the function for its
-/// figures.
-const AIMS: [(&str, bool, Lines); 5] = [
-    (
-        "Syncs and disk writes a second at 1,000 partitions: at most twice those at one",
-        true,
-        disk,
-    ),
-    (
-        "99th percentile at 1,000 partitions, ms: at most twice that at one",
-        true,
-        tail,
-    ),
-    (
-        "The same with three replicas: at most twice class `memory`, plus two syncs",
-        true,
-        replicated,
-    ),
-    ("Peak, MB/s: at least 1.5 times Apache Kafka's", false, peak),
-    (
-        "CPU-s/GB at the peak: at most 1.5 times the bare loop's",
-        true,
-        cpu,
-    ),
-];
-
-pub(super) fn table(rows: &Rows) -> String {
-    let mut text = String::new();
-    for (number, (words, is_ceiling, lines)) in (1..).zip(AIMS) {
-        text += &format!("\nAim {number}. {words}\n\n");
-        text += &head("brokers | partitions | side | case | figure | bound | from | verdict");
-        for row in rows
-            .all()
-            .iter()
-            .filter(|row| matches!(row.side, Side::Fast | Side::Slow))
-        {
-            let lines = row.figures.as_ref().and_then(|own| lines(rows, row, own));
-            for Line {
-                case,
-                figure,
+pub(super) fn table(sections: &[Section]) -> String {
+    let mut text = head("part | figure | aim | median | bound | verdict");
+    let has_ottla = |section: &&Section| !section.columns.iter().all(|it| it.starts_with("Kafka"));
+    for section in sections.iter().filter(has_ottla) {
+        for figure in &section.figures {
+            for Aim {
+                words,
+                value,
                 bound,
-                basis,
-            } in lines.unwrap_or_default()
+            } in aims(section, figure)
             {
-                let is_met = if is_ceiling {
-                    figure <= bound
-                } else {
-                    figure >= bound
+                let verdict = match value.zip(bound) {
+                    None => "not compared",
+                    Some((value, bound)) if section.part == Part::Peak && value >= bound => "met",
+                    Some((value, bound)) if section.part != Part::Peak && value <= bound => "met",
+                    Some(_) => "MISSED",
                 };
-                text += &format!(
-                    "| {} | {} | {} | {case} | {} | {} | {basis} | {} |\n",
-                    row.brokers,
-                    row.shape.name(),
-                    row.side.name(),
-                    short(figure),
-                    short(bound),
-                    if is_met { "met" } else { "MISSED" },
-                );
+                let [value, bound] = [value, bound].map(|it| it.map(short).unwrap_or_default());
+                let (title, name) = (&section.title, &figure.name);
+                text +=
+                    &format!("| {title} | {name} | {words} | {value} | {bound} | {verdict} |\n");
             }
         }
     }
     text
-}
-
-fn times(case: &str, figure: f64, factor: f64, other: f64) -> Line {
-    Line {
-        case: case.to_owned(),
-        figure,
-        bound: factor * other,
-        basis: format!("{factor} × {}", short(other)),
-    }
-}
-
-fn disk(rows: &Rows, row: &Row, own: &Figures) -> Option<Vec<Line>> {
-    (row.shape == Shape::Thousand).then_some(())?;
-    let (one, mut lines) = (rows.figures(row.brokers, Shape::One, row.side)?, Vec::new());
-    for ((many, one), (_, rate)) in own.open_loops.iter().zip(&one.open_loops).zip(RATES) {
-        for (at, what) in ["syncs", "writes"].iter().enumerate() {
-            lines.push(times(
-                &format!("{what} at {rate}"),
-                many.disk?[at],
-                2.0,
-                one.disk?[at],
-            ));
-        }
-    }
-    Some(lines)
-}
-
-/// Compares the 99th percentiles with twice those of another row.
-fn twice_the_tails(own: &Figures, other: &Figures) -> Vec<Line> {
-    let pairs = own.open_loops.iter().zip(&other.open_loops).zip(RATES);
-    pairs
-        .map(|((own, other), (_, rate))| {
-            times(&format!("at {rate}"), own.p99_ms, 2.0, other.p99_ms)
-        })
-        .collect()
-}
-
-fn tail(rows: &Rows, row: &Row, own: &Figures) -> Option<Vec<Line>> {
-    (row.shape == Shape::Thousand && row.brokers == 1).then_some(())?;
-    Some(twice_the_tails(own, rows.figures(1, Shape::One, row.side)?))
-}
-
-fn replicated(rows: &Rows, row: &Row, own: &Figures) -> Option<Vec<Line>> {
-    (row.shape == Shape::Thousand).then_some(())?;
-    let memory = rows.figures(row.brokers, row.shape, Side::Memory)?;
-    let (mut lines, sync_ms) = (twice_the_tails(own, memory), own.bare.as_ref()?.sync_ms);
-    for line in &mut lines {
-        line.bound += 2.0 * sync_ms;
-        line.basis += &format!(" + 2 × {}", short(sync_ms));
-    }
-    Some(lines)
-}
-
-fn peak(rows: &Rows, row: &Row, own: &Figures) -> Option<Vec<Line>> {
-    let kafka = rows.figures(row.brokers, row.shape, Side::Kafka)?;
-    let case = if kafka.peak_is_starved() {
-        "Kafka starved"
-    } else {
-        ""
-    };
-    let [own, kafka] = [own, kafka].map(|one| one.peak.megabytes_per_second);
-    Some(vec![times(case, own, 1.5, kafka)])
-}
-
-fn cpu(_: &Rows, _: &Row, own: &Figures) -> Option<Vec<Line>> {
-    let bare = own.bare.as_ref()?.cpu_seconds_per_gigabyte;
-    Some(vec![times(
-        "",
-        own.peak.cpu_seconds_per_gigabyte,
-        1.5,
-        bare,
-    )])
 }

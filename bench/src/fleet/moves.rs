@@ -22,8 +22,8 @@ use crate::{nap, replay, stored};
 
 const MIB: f64 = (1 << 20) as f64;
 const BYTES_PER_SECOND: u64 = 20 << 20;
-const BEFORE: [BrokerId; 2] = [BrokerId(1), BrokerId(2)];
-const AFTER: [BrokerId; 2] = [BrokerId(1), BrokerId(3)];
+pub(crate) const BEFORE: [BrokerId; 2] = [BrokerId(1), BrokerId(2)];
+pub(crate) const AFTER: [BrokerId; 2] = [BrokerId(1), BrokerId(3)];
 
 struct Throttle {
     /// The name in the report, which is also that of the moved topic.
@@ -54,17 +54,8 @@ const THROTTLES: [Throttle; 3] = [
 ];
 
 /// Measures moves that take `span` at the configured rate.
-pub(super) fn measure(cluster: &Cluster<'_>, span: Duration, report: &mut Report) -> Result<()> {
-    // The producer sends about 500 batches a second, each with one record.
-    let live = Load {
-        bootstrap: cluster.bootstrap().to_owned(),
-        topic: "live".to_owned(),
-        record_bytes: 1000,
-        batch_bytes: 1000,
-        bytes_per_second: 535e3,
-        acks: -1,
-    };
-    create(cluster, &live.topic, &[1, 2, 3].map(BrokerId))?;
+pub(super) fn measure(cluster: &Cluster, span: Duration, report: &mut Report) -> Result<()> {
+    let live = small_producer(cluster)?;
     let mut acknowledged = 0;
     for throttle in &THROTTLES {
         acknowledged += measure_one(cluster, throttle, &live, span, report)?;
@@ -72,16 +63,34 @@ pub(super) fn measure(cluster: &Cluster<'_>, span: Duration, report: &mut Report
     stored::check(&live.bootstrap, &live.topic, acknowledged)
 }
 
+/// Creates a topic with a replica on every broker, and returns a load for it of about 500 batches
+/// a second, each with one record.
+pub(crate) fn small_producer(cluster: &Cluster) -> Result<Load> {
+    create(cluster, "live", 1, &everywhere(cluster))?;
+    Ok(Load {
+        bootstrap: cluster.bootstrap().to_owned(),
+        topic: "live".to_owned(),
+        record_bytes: 1000,
+        batch_bytes: 1000,
+        bytes_per_second: 535e3,
+        acks: -1,
+    })
+}
+
+pub(crate) fn everywhere(cluster: &Cluster) -> Vec<BrokerId> {
+    (1..=cluster.peers.len() as i32).map(BrokerId).collect()
+}
+
 /// Returns the number of records that the producer has written.
 fn measure_one(
-    cluster: &Cluster<'_>,
+    cluster: &Cluster,
     throttle: &Throttle,
     live: &Load,
     span: Duration,
     report: &mut Report,
 ) -> Result<u64> {
     let topic = throttle.name;
-    create(cluster, topic, &BEFORE)?;
+    create(cluster, topic, 1, &BEFORE)?;
     let bytes = (BYTES_PER_SECOND as f64 * span.as_secs_f64()) as u64;
     let written = replay::run(&replay::Load {
         acks: -1,
@@ -97,7 +106,11 @@ fn measure_one(
     // An unmeasured run gives the disk time to finish the work from above.
     let ((), first) = Paced::during(live, || nap(span / 8))?;
     let ((), alone) = Paced::during(live, || nap(span * 2 / 3))?;
-    let (took, meanwhile) = Paced::during(live, || seconds(|| relocate(cluster, throttle)))?;
+    let run_move = || match throttle.listed_in {
+        None => relocate(cluster, topic, AFTER),
+        Some(_) => reassign_like_kafka(cluster, topic),
+    };
+    let (took, meanwhile) = Paced::during(live, || seconds(run_move))?;
     stored::check(cluster.bootstrap(), topic, written.records)?;
 
     let achieved = written.bytes as f64 / took;
@@ -114,14 +127,20 @@ fn measure_one(
     Ok(first.len() + alone.len() + meanwhile.len())
 }
 
-/// Creates a topic of one partition, and waits until its leader serves it.
-fn create(cluster: &Cluster<'_>, topic: &str, replicas: &[BrokerId]) -> Result<()> {
-    let assignment = CreatableReplicaAssignment::default().with_broker_ids(replicas.to_vec());
+/// Creates a topic whose partitions all have these replicas, and waits until it is served.
+pub(crate) fn create(
+    cluster: &Cluster,
+    topic: &str,
+    partitions: i32,
+    replicas: &[BrokerId],
+) -> Result<()> {
+    let first = CreatableReplicaAssignment::default().with_broker_ids(replicas.to_vec());
+    let assignments = (0..partitions).map(|index| first.clone().with_partition_index(index));
     let wanted = CreatableTopic::default()
         .with_name(TopicName(text(topic)))
         .with_num_partitions(-1)
         .with_replication_factor(-1)
-        .with_assignments(vec![assignment]);
+        .with_assignments(assignments.collect());
     let request = CreateTopicsRequest::default()
         .with_topics(vec![wanted])
         .with_timeout_ms(60_000);
@@ -131,23 +150,27 @@ fn create(cluster: &Cluster<'_>, topic: &str, replicas: &[BrokerId]) -> Result<(
     cluster.until_all(topic, "the new topic is in sync", |partition| {
         partition.leader_id == replicas[0] && partition.isr_nodes.len() == replicas.len()
     })?;
-    cluster.client()?.wait_for_ends(topic, 1).map(drop)
+    cluster.client()?.wait_for_ends(topic, partitions).map(drop)
 }
 
-/// Starts the move, and waits until the new replica is in sync and the old one is removed.
-fn relocate(cluster: &Cluster<'_>, throttle: &Throttle) -> Result<()> {
-    let topic = throttle.name;
-    match throttle.listed_in {
-        None => cluster.ottla(&format!("topic move {topic} -p 0 --to 1,3"))?,
-        Some(_) => reassign_like_kafka(cluster, topic)?,
-    }
+/// Moves partition 0 with `ottla topic move`, and waits until the move has ended.
+pub(crate) fn relocate(cluster: &Cluster, topic: &str, to: [BrokerId; 2]) -> Result<()> {
+    cluster.ottla(&format!(
+        "topic move {topic} -p 0 --to {},{}",
+        to[0].0, to[1].0
+    ))?;
+    until_moved(cluster, topic, to)
+}
+
+/// Waits until the new replica is in sync and the old one is removed.
+fn until_moved(cluster: &Cluster, topic: &str, to: [BrokerId; 2]) -> Result<()> {
     cluster.until_all(topic, "the move has ended", |partition| {
-        partition.replica_nodes == AFTER && partition.isr_nodes.contains(&AFTER[1])
+        partition.replica_nodes == to && partition.isr_nodes.contains(&to[1])
     })
 }
 
 /// Sends the request of `kafka-reassign-partitions`, to which Ottla's own limit does not apply.
-fn reassign_like_kafka(cluster: &Cluster<'_>, topic: &str) -> Result<()> {
+fn reassign_like_kafka(cluster: &Cluster, topic: &str) -> Result<()> {
     let partition = ReassignablePartition::default().with_replicas(Some(AFTER.to_vec()));
     let wanted = ReassignableTopic::default()
         .with_name(TopicName(text(topic)))
@@ -160,5 +183,5 @@ fn reassign_like_kafka(cluster: &Cluster<'_>, topic: &str) -> Result<()> {
     let mut codes = vec![response.error_code];
     codes.extend(partitions.map(|one| one.error_code));
     ensure!(codes == [0, 0], "reassign {topic}: errors {codes:?}");
-    Ok(())
+    until_moved(cluster, topic, AFTER)
 }

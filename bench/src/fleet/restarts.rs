@@ -18,7 +18,7 @@ const STOPS: [(&str, i32, Stop); 2] = [
     ("kill -9", 2, Peer::kill),
 ];
 
-pub(super) fn measure(cluster: &mut Cluster<'_>, count: i32, report: &mut Report) -> Result<()> {
+pub(super) fn measure(cluster: &mut Cluster, count: i32, report: &mut Report) -> Result<()> {
     let topic = Target::of_all(&cluster.peers, Durability::Commit).topic(count, &[])?;
     let (batch, _) = replay::batch(100, 100)?;
     for (leader, led) in cluster.client()?.leaders(&topic, 1)? {

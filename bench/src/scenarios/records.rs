@@ -175,7 +175,7 @@ pub(super) fn warm_read(run: &mut Run<'_>, target: &Target) -> Result<()> {
     stored::check(&target.bootstrap, &load.topic, written.records)?;
     target.settle()?;
     let cost = consume(run, target, "librdkafka", &load.topic, written.records)?;
-    let all = drain::Load::of(&load, &written)?;
+    let all = drain::Load::whole(&load.bootstrap, &load.topic, 1_000_000, written.records)?;
     let (read, cpu) = target.cpu_of(|| drain::run(&all))?;
     stored::agree(
         &target.bootstrap,

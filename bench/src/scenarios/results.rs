@@ -11,7 +11,7 @@ use super::table::{Book, SCENARIOS, Scenario, Syncs};
 use super::{Plan, Side, plot};
 use crate::options::in_clone;
 use crate::peer::Kind;
-use crate::report::{Report, median, short};
+use crate::report::{Report, cell, median, spread};
 use crate::{pages, process};
 
 /// If an open loop's median latency is higher than this, the broker is not keeping up.
@@ -207,24 +207,6 @@ impl Measured {
     }
 }
 
-/// Returns the minimum, median and maximum.
-fn spread(samples: &[f64]) -> Option<[f64; 3]> {
-    let all = || samples.iter().copied();
-    Some([
-        all().reduce(f64::min)?,
-        median(samples)?,
-        all().reduce(f64::max)?,
-    ])
-}
-
-fn cell(samples: &[f64]) -> String {
-    match spread(samples).map(|three| three.map(short)) {
-        None => "-".to_owned(),
-        Some([least, median, most]) if least == most => median,
-        Some([least, median, most]) => format!("{median} ({least}–{most})"),
-    }
-}
-
 pub(super) struct Results<'a> {
     book: &'a Book,
     folder: &'a Path,
@@ -296,7 +278,7 @@ impl<'a> Results<'a> {
         }
         let manual = in_clone("docs/contributing/benchmarks").canonicalize().ok();
         if *name == SCENARIOS.name && self.folder.canonicalize().ok() == manual {
-            pages::write_summary(name, &self.summary())?;
+            pages::write_part("docs/reference/benchmarks.md", name, &self.summary())?;
         }
         self.write("md", &(page + &sections))
     }
