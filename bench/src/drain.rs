@@ -51,7 +51,7 @@ impl Load {
 }
 
 /// The result of a run.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Outcome {
     pub bytes: u64,
     pub records: u64,
@@ -65,11 +65,7 @@ pub fn run(load: &Load) -> Result<Outcome> {
 pub fn run_with(load: &Load, access: &Access) -> Result<Outcome> {
     let mut stream = connect(&load.bootstrap, access)?;
     let started = Instant::now();
-    let mut outcome = Outcome {
-        bytes: 0,
-        records: 0,
-        elapsed: Duration::ZERO,
-    };
+    let mut outcome = Outcome::default();
     let (mut offset, mut empty_responses) = (0, 0);
     while outcome.bytes < load.total_bytes {
         let request = fetch(&load.topic, 0, offset, load.fetch_bytes);

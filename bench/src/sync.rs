@@ -7,7 +7,7 @@
 use anyhow::{Context as _, Result};
 use hdrhistogram::Histogram;
 use rustix::fs::FallocateFlags;
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::Instant;
@@ -25,13 +25,7 @@ const TAILS: [Tail; 3] = [Tail::Growing, Tail::Reserved, Tail::Prewritten];
 
 fn open(folder: &Path, tail: Tail, len_bytes: u64) -> Result<File> {
     let path = folder.join(format!("{tail:?}"));
-    let file = OpenOptions::new()
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .open(&path)
-        .with_context(|| format!("cannot write {}", path.display()))?;
+    let file = File::create(&path).with_context(|| format!("cannot write {}", path.display()))?;
     match tail {
         Tail::Growing => {}
         Tail::Reserved => {

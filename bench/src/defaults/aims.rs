@@ -7,33 +7,21 @@ use super::run::Side;
 use crate::pages::head;
 use crate::report::{median, short};
 
-/// A measured value and its bound.
-struct Aim {
-    words: &'static str,
-    value: Option<f64>,
-    bound: Option<f64>,
-}
+/// The name of an aim, the measured value and its bound.
+type Aim = (&'static str, Option<f64>, Option<f64>);
 
 /// Returns the aims for the first column of a figure. Only those of the peak are lower bounds.
 fn aims(section: &Section, figure: &Figure) -> Vec<Aim> {
     let own = median(figure.of(&section.columns[0]));
-    let aim = |words, value, bound| Aim {
-        words,
-        value,
-        bound,
-    };
     let times = |words, side: Side, bound| {
-        aim(
-            words,
-            median(&section.ratios(figure, side.name())),
-            Some(bound),
-        )
+        let ratios = section.ratios(figure, side.name());
+        (words, median(&ratios), Some(bound))
     };
     let plus_syncs = |words, column: &str, syncs: f64| {
         let sync_ms = section.notes.get(SYNC).and_then(|samples| median(samples));
         let other = median(figure.of(column)).filter(|_| !section.behind.contains(column));
         let bound = other.zip(sync_ms).map(|(ms, sync_ms)| ms + syncs * sync_ms);
-        aim(words, own, bound)
+        (words, own, bound)
     };
     match (section.part, figure.name.as_str()) {
         (Part::Peak, _) => vec![
@@ -41,8 +29,8 @@ fn aims(section: &Section, figure: &Figure) -> Vec<Aim> {
             times("times Kafka's at equal durability", Side::KafkaSync, 3.0),
         ],
         (Part::Neighbours, _) => vec![plus_syncs("alone plus three syncs", ALONE, 3.0)],
-        (Part::Idle, CPU) => vec![aim("absolute", own, Some(1.0))],
-        (Part::Idle, MEMORY) => vec![aim("absolute", own, Some(200.0))],
+        (Part::Idle, CPU) => vec![("absolute", own, Some(1.0))],
+        (Part::Idle, MEMORY) => vec![("absolute", own, Some(200.0))],
         (part, CPU) if part.brokers() == 1 => vec![times("times Kafka's", Side::Kafka, 0.25)],
         (_, CPU) => vec![times("times Kafka's", Side::Kafka, 0.125)],
         (_, P99) => vec![plus_syncs(
@@ -59,12 +47,7 @@ pub(super) fn table(sections: &[Section]) -> String {
     let has_ottla = |section: &&Section| !section.columns.iter().all(|it| it.starts_with("Kafka"));
     for section in sections.iter().filter(has_ottla) {
         for figure in &section.figures {
-            for Aim {
-                words,
-                value,
-                bound,
-            } in aims(section, figure)
-            {
+            for (words, value, bound) in aims(section, figure) {
                 let verdict = match value.zip(bound) {
                     None => "not compared",
                     Some((value, bound)) if section.part == Part::Peak && value >= bound => "met",
