@@ -681,8 +681,14 @@ impl Partition {
         .ok()?
     }
 
+    /// Drops a rejected proposal, whose new members then no longer limit the high watermark.
+    /// Neither a fetch nor the ISR check is certain to visit an idle partition afterwards.
     pub fn isr_refused(&self, partition_epoch: PartitionEpoch) {
-        self.with(|inner, _| inner.state.insync.refused(partition_epoch));
+        self.with(|inner, effects| {
+            inner.state.insync.refused(partition_epoch);
+            let readable = inner.state.followers_moved();
+            self.became_readable(inner, readable, effects);
+        });
     }
 
     /// Whether another broker may have become leader without this one knowing: its lease has

@@ -15,6 +15,8 @@ use ottla_security::acl::{self, Acl};
 
 use super::*;
 
+mod events;
+
 const VERSION: i16 = 17;
 const LEADER: NodeId = NodeId(1);
 const FOLLOWER: NodeId = NodeId(2);
@@ -48,8 +50,8 @@ fn consumer(partitions: i32, config: &[(&str, &str)]) -> Fetching {
     Fetching::begin(wire, ReplicaState::default(), partitions)
 }
 
-/// Returns broker 2 as the follower of partitions that the test's broker leads.
-fn follower(partitions: i32) -> Fetching {
+/// Connects to a broker that leads partitions whose other replica is on broker 2.
+fn replicated(partitions: i32) -> Wire {
     let wire = wire_with(&[
         ("ottla.durability", "memory"),
         ("min.insync.replicas", "1"),
@@ -83,6 +85,12 @@ fn follower(partitions: i32) -> Fetching {
         validate_only: false,
     };
     submit(&wire.world, Command::CreateTopics(create));
+    wire
+}
+
+/// Returns broker 2 as the follower of partitions that the test's broker leads.
+fn follower(partitions: i32) -> Fetching {
+    let wire = replicated(partitions);
     let replica = ReplicaState::default()
         .with_replica_id(FOLLOWER.0.into())
         .with_replica_epoch(epoch_of(&wire.world, FOLLOWER).0);
