@@ -204,3 +204,39 @@ fn a_fetch_whose_records_are_on_the_disk_only_is_woken_by_whoever_reads_them() {
         reader.end();
     });
 }
+
+/// Reads both partitions to their end in a fetch session, listing only those that have advanced.
+fn consume_in_session(world: &Arc<TestBroker>) {
+    let len = records(&batch(&["a"])).len();
+    let mut client = Client::new(world);
+    let mut request = fetch(vec![fetch_at(0, 0), fetch_at(1, 0)]).with_session_epoch(0);
+    let mut offsets = [0i64; 2];
+    while offsets != [2, 2] {
+        let response: FetchResponse = client.call(11, &request);
+        assert_ne!(response.session_id, 0);
+        let mut advanced = Vec::new();
+        for read in response.responses.iter().flat_map(|it| &it.partitions) {
+            assert_eq!(read.error_code, 0);
+            let batches = read.records.as_ref().map_or(0, Bytes::len) / len;
+            if batches > 0 {
+                let offset = &mut offsets[usize::try_from(read.partition_index).unwrap()];
+                *offset += i64::try_from(batches).unwrap();
+                advanced.push(fetch_at(read.partition_index, *offset));
+            }
+        }
+        request = fetch(advanced)
+            .with_session_id(response.session_id)
+            .with_session_epoch(request.session_epoch + 1)
+            .with_max_wait_ms(500);
+    }
+}
+
+#[test]
+fn a_session_misses_no_append_while_its_partitions_become_idle_and_its_fetch_parks() {
+    explore_some(SCHEDULES, || {
+        let world = world("memory");
+        let producer = produce_twice(&world);
+        consume_in_session(&world);
+        producer.join().unwrap();
+    });
+}
