@@ -5,6 +5,7 @@ mod compacted_offsets;
 mod failures;
 mod journal;
 mod leftovers;
+mod maintenance;
 mod mover;
 mod recovery;
 mod strays;

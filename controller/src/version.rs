@@ -67,6 +67,8 @@ impl Level {
     /// From this level on, a failback truncates partitions, and the copies of links list the
     /// settings that are their own.
     pub const FAILBACKS: Level = Level(2);
+    /// From this level on, a log directory has files with the newest append times of its logs.
+    pub const RECENT_APPEND_TIMES: Level = Level(2);
     /// The highest level that this release supports.
     pub const NEWEST: Level = Level(2);
 

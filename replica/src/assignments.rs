@@ -83,6 +83,8 @@ impl MetadataApplier {
         let size_bytes = if is_allowed { writes.journal_bytes } else { 0 };
         for dir in self.log_dirs.iter() {
             dir.journal.set_size_bytes(size_bytes);
+            let has_recent_times = Level::of(image) >= Level::RECENT_APPEND_TIMES;
+            dir.recent_times.set_enabled(has_recent_times);
         }
         let interval = Duration::from_millis(writes.journal_interval_ms);
         self.flush.space_commits(interval);
@@ -452,6 +454,7 @@ pub(crate) fn partition(
         context: Arc::clone(&applier.partition_context),
     }));
     partition.list_for_isr_check();
+    partition.begin_chores();
     finish_release(applier, &partition, &role);
     follow(applier, &partition, &role);
     partition

@@ -2,6 +2,7 @@
 //! point, log start offset, cleaner offset and high watermark.
 
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,7 +23,18 @@ pub(crate) fn write(
     log_starts: &LogStarts,
     dir: &Arc<LogDir>,
 ) -> Result<(), CheckpointError> {
-    let _writing = dir.checkpointing.lock();
+    dir.checkpointing.lock().clear();
+    write_changed(partitions, log_starts, dir)
+}
+
+/// Like [`write()`], but skips the files whose content would stay the same.
+pub(crate) fn write_changed(
+    partitions: &PartitionMap,
+    log_starts: &LogStarts,
+    dir: &Arc<LogDir>,
+) -> Result<(), CheckpointError> {
+    let mut digests = dir.checkpointing.lock();
+    let mut starts = PartitionOffsets::new();
     let mut recovery_points = PartitionOffsets::new();
     let mut high_watermarks = PartitionOffsets::new();
     let mut compacted = PartitionOffsets::new();
@@ -31,11 +43,16 @@ pub(crate) fn write(
         let Some(marks) = partition.checkpoint_marks_in(dir) else {
             continue;
         };
-        if marks.high_watermark == Offset::ZERO && marks.recovery_point == Offset::ZERO {
+        let is_empty = marks.high_watermark == Offset::ZERO && marks.recovery_point == Offset::ZERO;
+        if is_empty && marks.log_start_offset == Offset::ZERO {
             continue;
         }
         let name = partition.name();
         ids.insert(Arc::clone(&name.topic), partition.topic_id);
+        log_starts::set_entry(&mut starts, name.clone(), marks.log_start_offset);
+        if is_empty {
+            continue;
+        }
         if marks.compacted_to > Offset::ZERO {
             compacted.insert(name.clone(), marks.compacted_to);
         }
@@ -43,16 +60,39 @@ pub(crate) fn write(
         high_watermarks.insert(name, marks.high_watermark);
     }
     let id_of = |name: &TopicPartition| ids.get(&name.topic).copied();
-    dir.write_offsets_with_ids(checkpoint::RECOVERY_POINTS, &recovery_points, &id_of)?;
-    log_starts.write(dir)?;
-    dir.write_offsets_with_ids(checkpoint::CLEANER_OFFSETS, &compacted, &id_of)?;
-    dir.write_offsets_with_ids(checkpoint::HIGH_WATERMARKS, &high_watermarks, &id_of)
+    // Retention and DeleteRecords write this file too.
+    if *dir.log_starts.lock() != starts {
+        digests.remove(checkpoint::LOG_START_OFFSETS);
+    }
+    for (file, offsets) in [
+        (checkpoint::RECOVERY_POINTS, &recovery_points),
+        (checkpoint::LOG_START_OFFSETS, &starts),
+        (checkpoint::CLEANER_OFFSETS, &compacted),
+        (checkpoint::HIGH_WATERMARKS, &high_watermarks),
+    ] {
+        let mut hasher = DefaultHasher::new();
+        dir.broker_epoch.get().hash(&mut hasher);
+        for (name, offset) in offsets {
+            (&name.topic, name.partition, id_of(name), offset).hash(&mut hasher);
+        }
+        let digest = hasher.finish();
+        if digests.remove(file) != Some(digest) {
+            if file == checkpoint::LOG_START_OFFSETS {
+                log_starts.write(dir)?;
+            } else {
+                dir.write_offsets_with_ids(file, offsets, &id_of)?;
+            }
+        }
+        digests.insert(file, digest);
+    }
+    Ok(())
 }
 
 /// Copies the entries of logs that are about to be renamed to their new names. This also removes
 /// the entries of earlier logs with those names.
 pub(crate) fn copy_entries(dir: &LogDir, renames: &[Rename]) -> Result<(), CheckpointError> {
-    let _writing = dir.checkpointing.lock();
+    let mut digests = dir.checkpointing.lock();
+    digests.clear();
     log_starts::pin(dir, renames)?;
     for file in [
         checkpoint::RECOVERY_POINTS,
@@ -78,7 +118,8 @@ pub(crate) fn copy_entries(dir: &LogDir, renames: &[Rename]) -> Result<(), Check
 /// would hide the records that get those offsets, and make the shorter log look like a loss. The
 /// files stay locked during `truncate`, so that no other writer puts those entries back.
 pub(crate) fn lower(dir: &LogDir, name: &TopicPartition, end: Offset, truncate: impl FnOnce()) {
-    let _writing = dir.checkpointing.lock();
+    let mut digests = dir.checkpointing.lock();
+    digests.clear();
     let mut starts = dir.log_starts.lock();
     if let Err(error) = lower_entries(dir, name, end, &mut starts) {
         tracing::error!(%name, %error, "could not write the checkpoint files for a failback");

@@ -20,6 +20,7 @@
 //! The queues own no threads: [`JournalTask`], [`LargeFlushTask`], [`FlushTask`] and
 //! [`WriteBackTask`] work on them.
 
+mod checkpoints;
 mod journal;
 mod pool;
 mod queue;
@@ -42,6 +43,8 @@ use crate::partition::state::FlushDue;
 use crate::partition::{Flush, Partition, PartitionWriteBack, Replicated};
 use crate::sync::Mutex;
 use crate::task::Notifier;
+pub use checkpoints::CheckpointGroup;
+pub(crate) use checkpoints::GROUP_LOGS_MAX;
 use journal::Due;
 pub use pool::LargeFlushTask;
 pub use queue::Lane;
@@ -65,8 +68,8 @@ pub enum Job {
     Sync(Arc<Partition>, Box<Flush>),
     /// A flush, plus the files that let recovery start from this point.
     Checkpoint(Arc<Partition>),
-    /// A checkpoint of an idle log.
-    IdleCheckpoint(Arc<Partition>),
+    /// Checkpoints of many logs, which share their syncs.
+    Checkpoints(Box<CheckpointGroup>),
     /// Deletes files that were removed from their log.
     RemoveFiles(OldFiles),
     /// Deletes a folder that was renamed earlier.
@@ -223,8 +226,8 @@ impl FlushQueue {
             Job::Flush(partition)
             | Job::LargeFlush(partition)
             | Job::Sync(partition, _)
-            | Job::Checkpoint(partition)
-            | Job::IdleCheckpoint(partition) => self.line_of(&partition.log_dir()),
+            | Job::Checkpoint(partition) => self.line_of(&partition.log_dir()),
+            Job::Checkpoints(group) => self.line_of(&group.dir),
             Job::Commit(dir) => self.line_of(dir),
             Job::RemoveFiles(old) => of_disk(old.disk()),
             Job::RemoveDir { disk, .. } => of_disk(disk),
@@ -343,9 +346,7 @@ impl FlushQueue {
                 begin_and_flush(partition, Partition::begin_flush)
             }
             Job::Checkpoint(partition) => begin_and_flush(partition, Partition::begin_checkpoint),
-            Job::IdleCheckpoint(partition) => {
-                begin_and_flush(partition, Partition::begin_idle_checkpoint)
-            }
+            Job::Checkpoints(group) => self.run_checkpoints(*group),
             Job::RemoveFiles(old) => {
                 if let Err(error) = old.remove() {
                     tracing::warn!(?old, %error, "could not delete the files of old segments");
@@ -397,12 +398,18 @@ impl FlushQueue {
         let began = self.clock.now();
         let result = flush.run();
         let took = self.clock.now().saturating_duration_since(began);
+        let has_failed = self.report(partition, &flush, &result);
+        self.metrics.flush(took, !has_failed);
+        partition.finish_flush(flush, result, self.clock.now())
+    }
+
+    /// Reports the errors of a flush that has run. Returns whether its sync has failed.
+    fn report(&self, partition: &Partition, flush: &Flush, result: &std::io::Result<()>) -> bool {
         // A partition that was deleted or moved away during the flush has lost its folder.
         let is_failure = |error: &std::io::Error| {
             error.kind() != std::io::ErrorKind::NotFound || partition.is_hosted()
         };
         let failure = result.as_ref().err().filter(|error| is_failure(error));
-        self.metrics.flush(took, failure.is_none());
         if let Some(error) = failure {
             self.failed(partition, error);
         }
@@ -412,7 +419,7 @@ impl FlushQueue {
                 "could not write the checkpoint of a log"
             );
         }
-        partition.finish_flush(flush, result, self.clock.now())
+        failure.is_some()
     }
 
     /// Schedules the partition's next flush. `awake` is as in [`DirQueue::push`].

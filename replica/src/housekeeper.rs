@@ -2,21 +2,22 @@
 //! the log directories, frees the memory of idle logs, and applies retention.
 //!
 //! Each log directory has one [`LogMaintenance`] task, so a stalled disk does not delay the others.
+//! Frequent work visits only the partitions that have listed themselves (`partition/chores.rs`).
 
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use ottla_config::Config;
-use ottla_storage::checkpoint::CheckpointError;
+use ottla_storage::log::NewTimes;
 
 use crate::checkpoints;
 use crate::clock::{Clock, Times};
-use crate::flusher::{FlushQueue, Job};
+use crate::flusher::{FlushQueue, GROUP_LOGS_MAX, Job};
 use crate::live_config::LiveConfig;
 use crate::log_dirs::{DiskSpace, LogDir};
 use crate::log_starts::LogStarts;
+use crate::partition::{Chore, Partition, PartitionContext};
 use crate::retention::RetentionRunner;
 use crate::scope::ScopedLogs;
 use crate::strays::Strays;
@@ -28,6 +29,9 @@ const SWEEP_EVERY: Duration = Duration::from_secs(2);
 const SPACE_EVERY: Duration = Duration::from_secs(1);
 /// How often append times are written. A killed process loses those since the last write.
 const HISTORY_EVERY: Duration = Duration::from_secs(1);
+/// A directory begins a new file of recent append times with each round of checkpoints, which have
+/// synced the times of the file that is then removed. It does so at least this often.
+const ROTATION_EVERY_MAX: Duration = Duration::from_secs(60);
 /// If this much was appended since the last growth check, the next check follows after
 /// `BUSY_EVERY`.
 const BUSY_BYTES: u64 = 6 << 20;
@@ -35,12 +39,12 @@ const BUSY_EVERY: Duration = Duration::from_millis(100);
 /// The interval of the idle check. A log that was unused between two checks releases its memory and
 /// file descriptors.
 const IDLE_EVERY: Duration = Duration::from_secs(20);
-/// How often producer ids are expired in idle logs. Kafka checks at the same interval.
+/// How often the idle check visits all logs, to expire producer ids. Kafka has the same interval.
 const EXPIRY_EVERY: Duration = Duration::from_secs(600);
 /// Tasks that are due within this time of each other share one wake-up.
 const SLACK: Duration = Duration::from_millis(20);
 /// The maximum number of idle logs per check that write their indexes in order to release them.
-const IDLE_CHECKPOINTS_MAX: usize = 256;
+const IDLE_CHECKPOINTS_MAX: usize = GROUP_LOGS_MAX;
 
 /// Limits on the bytes that recovery must validate after a crash, regardless of the number of
 /// active logs.
@@ -69,6 +73,7 @@ struct Growth {
 /// The parts of the broker that log maintenance works on, apart from retention.
 pub(crate) struct MaintenanceParts {
     pub(crate) logs: ScopedLogs,
+    pub(crate) partition_context: Arc<PartitionContext>,
     pub(crate) flush: Arc<FlushQueue>,
     pub(crate) log_starts: Arc<LogStarts>,
     pub(crate) strays: Arc<Strays>,
@@ -87,20 +92,14 @@ pub struct LogMaintenance {
     next_files: Instant,
     next_idle: Instant,
     next_expiry: Instant,
-    /// Whether a partition was accessed since the last checkpoint round. `may_release` is the same
-    /// for the idle check.
-    may_checkpoint: bool,
-    may_release: bool,
     next_space: Instant,
     next_history: Instant,
-    /// The appended bytes when append times were last written.
-    history_bytes: u64,
+    next_rotation: Instant,
     growth: Growth,
     full_every: Duration,
     files_every: Duration,
-    /// A digest of the checkpoint files' content. The files are not rewritten while it is
-    /// unchanged.
-    files_written: Option<u64>,
+    /// Whether the last attempt has written the checkpoint files.
+    are_files_written: bool,
     retention: RetentionRunner,
 }
 
@@ -119,11 +118,9 @@ impl LogMaintenance {
             next_files: now + files_every,
             next_idle: now + IDLE_EVERY,
             next_expiry: now + EXPIRY_EVERY,
-            may_checkpoint: true,
-            may_release: true,
             next_space: now,
             next_history: now,
-            history_bytes: 0,
+            next_rotation: now + full_every.min(ROTATION_EVERY_MAX),
             growth: Growth {
                 unchecked: UNCHECKED,
                 next_check: now,
@@ -132,7 +129,7 @@ impl LogMaintenance {
             },
             full_every,
             files_every,
-            files_written: None,
+            are_files_written: false,
             retention,
             parts,
         }
@@ -143,10 +140,6 @@ impl Task for LogMaintenance {
     fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
         let now = executor.now();
         self.write_new_times(now);
-        if self.parts.logs.take(|dir| &dir.touched) {
-            self.may_checkpoint = true;
-            self.may_release = true;
-        }
         if now >= self.next_full_checkpoint {
             self.next_full_checkpoint = now + self.full_every;
             self.checkpoint_all();
@@ -162,13 +155,16 @@ impl Task for LogMaintenance {
         }
         if now >= self.next_files {
             self.next_files = now + self.files_every;
-            self.write_moved_marks();
+            self.write_changed_files();
         }
         if now >= self.next_idle {
             self.next_idle = now + IDLE_EVERY;
-            if std::mem::take(&mut self.may_release) || now >= self.next_expiry {
+            let visits_all = now >= self.next_expiry;
+            if visits_all {
                 self.next_expiry = now + EXPIRY_EVERY;
-                self.release_idle();
+            }
+            for dir in &self.parts.logs.online() {
+                self.release_idle(dir, visits_all);
             }
         }
         if now >= self.next_space {
@@ -190,16 +186,23 @@ impl Task for LogMaintenance {
 }
 
 impl LogMaintenance {
-    fn checkpoint_all(&mut self) {
-        let dirs = self.parts.logs.online();
-        for dir in dirs.iter().filter(|dir| dir.journal.seal()) {
-            self.parts.flush.push_recycling(Arc::clone(dir));
+    /// Checkpoints every log that has grown since its last checkpoint.
+    fn checkpoint_all(&self) {
+        let flush = &self.parts.flush;
+        for dir in &self.parts.logs.online() {
+            if dir.journal.seal() {
+                flush.push_recycling(Arc::clone(dir));
+            }
+            // On a slow disk, the checkpoints that the previous call queued may still be waiting.
+            if !flush.has_checkpoints(dir) {
+                let grown = self.take(Chore::Checkpoint, dir);
+                flush.push_checkpoints(dir, &grown, Partition::begin_checkpoint);
+            }
         }
-        // On a slow disk, the checkpoints that the previous call queued may still be waiting.
-        let is_busy = dirs.iter().any(|dir| self.parts.flush.has_checkpoints(dir));
-        if !is_busy && std::mem::take(&mut self.may_checkpoint) {
-            self.checkpoint_logs();
-        }
+    }
+
+    fn take(&self, chore: Chore, dir: &Arc<LogDir>) -> Vec<Arc<Partition>> {
+        self.parts.partition_context.chores.take(chore, dir)
     }
 
     fn next_wake_up(&self) -> Instant {
@@ -217,26 +220,21 @@ impl LogMaintenance {
         soon.fold(first, Instant::max)
     }
 
-    fn write_moved_marks(&mut self) {
-        if self.parts.logs.take(|dir| &dir.marks_moved) || self.files_written.is_none() {
-            // A log's state window (its oldest cut that can be rebuilt) can move even without
-            // appends.
-            self.write_histories();
-            self.write_changed_files();
-        }
-    }
-
     fn write_new_times(&mut self, now: Instant) {
         if now < self.next_history {
             return;
         }
         self.next_history = now + HISTORY_EVERY;
+        let rotates = now >= self.next_rotation;
+        if rotates {
+            self.next_rotation = now + self.full_every.min(ROTATION_EVERY_MAX);
+        }
         for dir in &self.parts.logs.online() {
             dir.dirty.a_second_passed();
-        }
-        let appended = self.parts.logs.appended_bytes();
-        if std::mem::replace(&mut self.history_bytes, appended) != appended {
-            self.write_histories();
+            self.write_histories(dir);
+            if rotates && dir.recent_times.has_files() {
+                self.parts.flush.push_rotation_of_times(dir);
+            }
         }
     }
 
@@ -256,28 +254,20 @@ impl LogMaintenance {
     }
 
     fn write_changed_files(&mut self) {
-        // Compute the digest before writing, so that concurrent changes are detected next time.
-        let marks = Some(self.digest_of_marks());
-        if marks == self.files_written {
+        let logs = &self.parts.logs;
+        if !logs.take(|dir| &dir.marks_moved) && self.are_files_written {
             return;
         }
-        self.files_written = match self.write_files() {
-            Ok(()) => marks,
-            Err(error) => {
+        self.are_files_written = true;
+        for dir in &logs.online() {
+            // The state window must be on the disk before the log start offset that it belongs to.
+            self.write_histories(dir);
+            let starts = &self.parts.log_starts;
+            if let Err(error) = checkpoints::write_changed(&logs.all_partitions, starts, dir) {
                 tracing::warn!(%error, "the checkpoint files could not be written");
-                None
+                self.are_files_written = false;
             }
-        };
-    }
-
-    /// Writes the checkpoint files of every online directory, and returns the first error.
-    fn write_files(&self) -> Result<(), CheckpointError> {
-        let write = |dir: &Arc<LogDir>| {
-            checkpoints::write(&self.parts.logs.all_partitions, &self.parts.log_starts, dir)
-        };
-        let online = self.parts.logs.online();
-        let written: Vec<_> = online.iter().map(write).collect();
-        written.into_iter().collect()
+        }
     }
 
     /// Checks the free space of every directory and logs changes. Returns whether a directory has
@@ -309,49 +299,53 @@ impl LogMaintenance {
         hurry
     }
 
-    /// Returns a hash of all offsets that the checkpoint files contain.
-    fn digest_of_marks(&self) -> u64 {
-        let mut hasher = DefaultHasher::new();
-        let partitions = self.parts.logs.partitions();
-        for dir in &self.parts.logs.online() {
-            dir.path.hash(&mut hasher);
-            for partition in &partitions {
-                (partition.topic_id.0, partition.index).hash(&mut hasher);
-                partition.checkpoint_marks_in(dir).hash(&mut hasher);
-            }
-        }
-        hasher.finish()
-    }
-
     /// Writes the append times and the state window of each log in which they have changed.
-    fn write_histories(&self) {
-        for partition in self.parts.logs.partitions() {
-            partition.write_history();
+    fn write_histories(&self, dir: &Arc<LogDir>) {
+        let changed = self.take(Chore::WriteHistory, dir);
+        if dir.recent_times.takes_times() {
+            let mut new = NewTimes::default();
+            for partition in &changed {
+                partition.collect_history(dir, &mut new);
+            }
+            let Err(error) = dir.recent_times.append(new) else {
+                return;
+            };
+            tracing::debug!(log_dir = %dir.path, %error, "each log writes its own append times");
         }
+        changed.iter().for_each(|one| one.write_history());
     }
 
-    fn release_idle(&self) {
+    fn release_idle(&self, dir: &Arc<LogDir>, visits_all: bool) {
+        let mut partitions = self.take(Chore::Release, dir);
+        if visits_all {
+            partitions = self.parts.logs.partitions();
+            partitions.retain(|partition| partition.is_in(dir));
+        }
         let now_ms = self.parts.clock.wall_ms();
-        let mut checkpoints = 0;
-        for partition in self.parts.logs.partitions() {
+        let mut idle = Vec::new();
+        for partition in partitions {
             let times = Times {
                 now: self.parts.clock.now(),
                 now_ms,
             };
             let aborts = partition.abort_foreign_transactions(times);
             self.parts.flush.arrange_replicated(&partition, aborts);
-            if partition.release_if_idle(now_ms) && checkpoints < IDLE_CHECKPOINTS_MAX {
-                checkpoints += 1;
-                self.parts.flush.push(Job::IdleCheckpoint(partition));
+            if partition.release_if_idle(now_ms) && idle.len() < IDLE_CHECKPOINTS_MAX {
+                idle.push(partition);
             }
         }
+        let flush = &self.parts.flush;
+        flush.push_checkpoints(dir, &idle, Partition::begin_idle_checkpoint);
     }
 
     /// Checkpoints the logs that grew most, until the unchecked bytes of the others are at most
     /// half the limit. The next call happens once the other half has been appended.
     fn bound_unchecked(&self, bounds: Unchecked) {
-        let partitions = self.parts.logs.partitions().into_iter();
-        let mut grown: Vec<_> = partitions
+        let chores = &self.parts.partition_context.chores;
+        let dirs = self.parts.logs.online();
+        let mut grown: Vec<_> = dirs
+            .iter()
+            .flat_map(|dir| chores.peek(Chore::Checkpoint, dir))
             .map(|partition| (partition.unchecked_bytes(), partition))
             .collect();
         let mut unchecked: u64 = grown.iter().map(|(bytes, _)| bytes).sum();
@@ -363,15 +357,6 @@ impl LogMaintenance {
             }
             unchecked -= bytes;
             self.parts.flush.push(Job::Checkpoint(partition));
-        }
-    }
-
-    /// Checkpoints every log that has grown since its last checkpoint.
-    fn checkpoint_logs(&self) {
-        for partition in self.parts.logs.partitions() {
-            if partition.unchecked_bytes() > 0 {
-                self.parts.flush.push(Job::Checkpoint(partition));
-            }
         }
     }
 }

@@ -14,6 +14,7 @@ mod task;
 mod watchdog;
 
 use ottla_protocol::types::TopicPartition;
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -25,6 +26,7 @@ use ottla_storage::checkpoint::{self, CheckpointError, IdOf, OffsetsById, Partit
 use ottla_storage::disk::{AbsentDisk, Disk};
 use ottla_storage::journal::Journal;
 use ottla_storage::layout::DirectoryId;
+use ottla_storage::log::RecentTimes;
 use parking_lot::Mutex;
 
 use crate::dirty::DirtyBudget;
@@ -53,6 +55,7 @@ pub struct LogDir {
     pub id: DirectoryId,
     pub disk: Arc<dyn Disk>,
     pub journal: Arc<Journal>,
+    pub(crate) recent_times: RecentTimes,
     /// The budget for data that has not reached the disk yet.
     pub dirty: Arc<DirtyBudget>,
     /// The content of the log start offset checkpoint. The lock is held while the file is written.
@@ -63,8 +66,9 @@ pub struct LogDir {
     /// The broker epoch of this run. It is set once the feature level allows the files that name
     /// it.
     pub(crate) broker_epoch: OnceLock<i64>,
-    /// Held while the checkpoint files are being written.
-    pub(crate) checkpointing: Mutex<()>,
+    /// Held while the checkpoint files are being written. It has a digest of each file whose
+    /// content is known.
+    pub(crate) checkpointing: Mutex<BTreeMap<&'static str, u64>>,
     /// The number of partitions that are in this directory or being moved to it.
     replicas: AtomicUsize,
     /// Set if a log in this directory could not be closed.
@@ -76,14 +80,11 @@ pub struct LogDir {
     has_metadata: AtomicBool,
     /// A cordoned directory gets no new partitions.
     cordoned: AtomicBool,
-    /// Set when the checkpoint files, or the state windows of the directory's partitions, may need
-    /// to be written.
+    /// Set when the checkpoint files may need to be written.
     pub(crate) marks_moved: Flag,
     pub(crate) log_start_moved: Flag,
     /// Set when a read in one of its partitions has found corrupt data.
     pub(crate) found_corruption: Flag,
-    /// Set when one of its partitions may need a checkpoint or have memory to release.
-    pub(crate) touched: Flag,
     pub space: Space,
     pub hang: StallDetector,
     pub disk_queue: DiskTaskQueue,
@@ -112,6 +113,7 @@ impl LogDir {
             path,
             id,
             journal: Arc::new(Journal::new(Arc::clone(&disk))),
+            recent_times: RecentTimes::new(Arc::clone(&disk)),
             disk,
             dirty: Arc::default(),
             log_starts: Mutex::default(),
@@ -128,7 +130,6 @@ impl LogDir {
             marks_moved: Flag::default(),
             log_start_moved: Flag::default(),
             found_corruption: Flag::default(),
-            touched: Flag::default(),
             space: Space::default(),
             hang: StallDetector::default(),
             disk_queue: DiskTaskQueue::default(),
@@ -364,7 +365,6 @@ impl LogDir {
     pub fn dir_assignment(self: &Arc<Self>) -> DirAssignment {
         self.replicas.fetch_add(1, Ordering::Relaxed);
         self.marks_moved.raise();
-        self.touched.raise();
         DirAssignment(Arc::clone(self))
     }
 }

@@ -14,6 +14,7 @@
 //! broker is restarted. The log manages offsets, epochs and batches; the high watermark is in
 //! `partition/state.rs`.
 
+mod chores;
 mod compacting;
 mod damage;
 mod deleting;
@@ -64,11 +65,13 @@ use crate::lease::Lease;
 use crate::log_dirs::{DirAssignment, LogDir, NoSpace};
 use crate::purgatory::{ProduceWait, Waiter, Watches};
 use crate::sync::{AtomicBool, AtomicU8, AtomicU64, Mutex, MutexGuard};
+use chores::{Chores, Listing};
 use isr_check::IsrCheckList;
 use moving::Moving;
 use refused::Refused;
 use state::{FlushDue, FlushPolicy, PartitionState};
 
+pub(crate) use chores::Chore;
 pub use compacting::PermittedRound;
 pub use divergence::{Divergence, Truncation};
 pub use fetch_clock::FetchClock;
@@ -188,6 +191,10 @@ pub struct PartitionContext {
     /// Whether followers serve consumers, and so need every new high watermark at once.
     is_rack_aware: bool,
     pub(crate) isr_check: IsrCheckList,
+    pub(crate) chores: Chores,
+    /// The validator of the last configured log. A topic's logs are configured in a row, so they
+    /// share it.
+    last_validator: parking_lot::Mutex<Arc<RecordValidator>>,
     /// How often any partition has been locked.
     #[cfg(any(test, feature = "testing"))]
     pub(crate) visits: std::sync::atomic::AtomicU64,
@@ -207,6 +214,8 @@ impl PartitionContext {
             key_order: KeyOrder::default(),
             is_rack_aware,
             isr_check: IsrCheckList::default(),
+            chores: Chores::default(),
+            last_validator: Arc::new(LogConfig::default().record_validator()).into(),
             #[cfg(any(test, feature = "testing"))]
             visits: std::sync::atomic::AtomicU64::new(0),
         })
@@ -255,6 +264,7 @@ pub struct Partition {
     fetches: Mutex<Watches>,
     /// The delayed follower fetches. Locked after `inner`, and never held during disk I/O.
     follower_fetches: Mutex<Watches>,
+    listing: Listing,
     refused: Refused,
     /// See [`NewPartition::has_predecessor`].
     has_predecessor: bool,
@@ -375,12 +385,16 @@ impl Partition {
         let mut state = PartitionState::new(new.policy, new.assignment, end, new.committed);
         state.insync.set_min_isr(min_isr(&new.config));
         let (validator, slot) = match new.log {
-            Some(log) => (
-                log.config().record_validator(),
-                LogSlot::Open(GuardedLog::new(log)),
-            ),
-            // Nothing is appended to an offline log, so the default validator is never used.
-            None => (LogConfig::default().record_validator(), LogSlot::Offline),
+            Some(mut log) => {
+                let validator = log.share_validator(&mut new.context.last_validator.lock());
+                (validator, LogSlot::Open(GuardedLog::new(log)))
+            }
+            None => {
+                new.dir_assignment.recent_times.freeze();
+                // Nothing is appended to an offline log, so the default validator is never used.
+                let validator = LogConfig::default().record_validator();
+                (Arc::new(validator), LogSlot::Offline)
+            }
         };
         let dirty = DirtyShare::new(&new.dir_assignment.dirty);
         let place = ArcSwap::new(Arc::clone(new.dir_assignment.dir()));
@@ -412,7 +426,7 @@ impl Partition {
             counters: PartitionCounters::default(),
             changes: AtomicU64::new(0),
             appends: AtomicU64::new(0),
-            record_validator: ArcSwap::from_pointee(validator),
+            record_validator: ArcSwap::new(validator),
             hosted: AtomicBool::new(true),
             context: new.context,
             orders_keys: history::is_for_states(&new.config).into(),
@@ -420,6 +434,7 @@ impl Partition {
             config: ArcSwap::new(new.config),
             fetches: Mutex::default(),
             follower_fetches: Mutex::default(),
+            listing: Listing::default(),
             refused: Refused::default(),
             has_predecessor: new.has_predecessor,
             suspicion: AtomicU8::new(reading::NO_CORRUPTION),
@@ -482,6 +497,7 @@ impl Partition {
         let mut effects = Effects::default();
         let before = (inner.checkpoint_marks(), inner.log_start_offset());
         let was_behind_tier = inner.is_behind_tier;
+        let end_before = inner.state.log_end();
         if std::mem::replace(&mut inner.busy, true) {
             tracing::error!(
                 partition = ?self,
@@ -501,10 +517,17 @@ impl Partition {
         }
         if inner.log_start_offset() != before.1 {
             inner.dir_assignment.log_start_moved.raise();
+            self.list(Chore::WriteHistory);
             self.mark_sessions();
         }
+        if inner.state.log_end() != end_before {
+            self.list(Chore::WriteHistory);
+        }
+        if inner.state.unchecked_bytes() > 0 && matches!(inner.slot, LogSlot::Open(_)) {
+            self.list(Chore::Checkpoint);
+        }
         if !effects.found_nothing {
-            inner.dir_assignment.touched.raise();
+            self.list(Chore::Release);
         }
         inner.busy = false;
         drop(inner);
@@ -775,9 +798,9 @@ impl Partition {
         let Ok(open) = inner.log_mut() else {
             return FlushDue::No;
         };
-        self.record_validator
-            .store(Arc::new(log.record_validator()));
         open.set_config(log);
+        let validator = open.share_validator(&mut self.context.last_validator.lock());
+        self.record_validator.store(validator);
         inner.state.insync.set_min_isr(min_isr(&inner.config));
         let (readable, due) = inner.state.set_policy(policy, now);
         self.became_readable(inner, readable, effects);
@@ -793,7 +816,8 @@ impl Partition {
         if !self.is_in(dir) {
             return None;
         }
-        self.with(|inner, _| {
+        self.with(|inner, effects| {
+            effects.found_nothing = true;
             let here = Arc::ptr_eq(inner.dir_assignment.dir(), dir);
             here.then(|| inner.checkpoint_marks()).flatten()
         })
@@ -946,6 +970,8 @@ impl Partition {
     fn leave(&self, inner: &mut Inner, to: LogSlot, effects: &mut Effects) -> LogSlot {
         if matches!(to, LogSlot::Closed(_)) {
             self.hosted.store(false, Ordering::Release);
+        } else {
+            inner.dir_assignment.recent_times.freeze();
         }
         self.announce_change(effects);
         inner.fire_produces(effects);

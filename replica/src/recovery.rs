@@ -391,6 +391,7 @@ impl Recovery {
         }
         let disk = Arc::clone(&place.disk);
         let (mut log, report) = Log::open(disk, &dir, config, open, self.now_ms)?;
+        place.recent_times.restore(&log, task.index);
         if let Some(compacted_to) = of(&files.compacted) {
             log.set_compacted_to(compacted_to);
         }
@@ -447,10 +448,10 @@ impl Recovery {
     pub fn finish(self) {
         self.publish();
         self.listener.set_loading(false);
-        self.replicas
-            .log_dirs
-            .online()
-            .for_each(|dir| dir.incidents.refresh());
+        for dir in self.replicas.log_dirs.online() {
+            dir.incidents.refresh();
+            dir.recent_times.start();
+        }
         self.replicas.opening.store(false, Ordering::Release);
         for (name, number) in self.moves {
             let partition = self.replicas.partitions.get(&name.topic, name.partition);
@@ -553,6 +554,9 @@ fn scan_dir(
         source,
     })?;
     leftovers::begin_run(dir, image, applier.node_id, replayed.run);
+    if let Err(error) = dir.recent_times.load() {
+        tracing::warn!(log_dir = %dir.path, %error, "could not read the recent append times");
+    }
     let clean = clean && replayed.restored_bytes.is_empty();
     let synced = !clean && sync_once(disk);
     *dir.log_starts.lock() = read(disk, checkpoint::LOG_START_OFFSETS);

@@ -44,6 +44,11 @@ pub fn finish(replicas: &ReplicaManager, failed: usize) -> Result<(), StopError>
 pub fn finish_dir(replicas: &ReplicaManager, dir: &Arc<LogDir>) -> Result<(), StopError> {
     let epoch = replicas.metadata.broker_epoch(replicas.node_id);
     dir.journal.close().map_err(StopError::Journal)?;
+    if dir.is_clean()
+        && let Err(error) = dir.recent_times.close()
+    {
+        tracing::warn!(log_dir = %dir.path, %error, "the next start reads the recent append times");
+    }
     leftovers::end_run(dir);
     checkpoints::write(&replicas.partitions, &replicas.log_starts, dir)?;
     // A log that is not proven current must not appear proven at the next startup.

@@ -80,7 +80,7 @@ impl ReplicaManager {
         let now = self.clock.now();
         let retention = self.retention_runner(scope.clone(), now);
         let parts = with_parts!(self => MaintenanceParts {
-            flush, log_starts, strays, opening, live_config, clock;
+            partition_context, flush, log_starts, strays, opening, live_config, clock;
             logs: self.logs(scope), notifier: self.retention.notifier()
         });
         LogMaintenance::new(parts, retention, &self.config, now)

@@ -129,6 +129,13 @@ pub trait Disk: Send + Sync + 'static {
     fn sync_all(&self) -> io::Result<()> {
         sync_below(self, "")
     }
+    /// Makes the files in these folders of the root survive a power failure, and the names in them
+    /// and in the root, at the cost of about one sync. Missing folders are skipped. It may miss a
+    /// write error, so the caller checks each file with [`DiskFile::finish_write_back`]. Fails with
+    /// `Unsupported` if the caller should sync the files itself, as it should for a few folders.
+    fn sync_folders(&self, _folders: &[&str]) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// Returns a file's modification time in milliseconds since 1970, or `None` if it is unknown.
     fn modified_ms(&self, path: &str) -> io::Result<Option<i64>>;
     /// Sets a file's modification time, so that a copy appears as old as its original. This is a

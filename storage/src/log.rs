@@ -69,6 +69,7 @@ mod segment;
 mod tail;
 mod tiered;
 mod truncate;
+mod unsynced;
 mod unwritten;
 mod validate;
 mod youngest;
@@ -87,7 +88,8 @@ pub use error::{
     AppendError, BadRecord, BadRecords, Fault, InvalidRecord, LogError, ReadError, RecordRule,
 };
 pub use history::{
-    AppendTimeMetadata, History, Kept, Reached, Removals, Shrinking, Span, Timeline, WindowBound,
+    AppendTimeMetadata, History, Kept, NewTimes, Reached, RecentTimes, Removals, Shrinking, Span,
+    Timeline, WindowBound,
 };
 pub use index::AbortedTransaction;
 pub use lookup::{ByTime, TimeSearch, TimestampOffset, search_batch};
@@ -108,6 +110,7 @@ pub(crate) use history::deleted_below;
 pub(crate) use metadata::{sync as sync_partition_metadata, write as write_partition_metadata};
 
 use ahead::Ahead;
+use checkpoint::{Begun, Writer};
 use compact::PendingSwap;
 use error::AtPath;
 use history::OwnTimeline;
@@ -130,7 +133,7 @@ pub enum Validation {
 }
 
 /// The part of a topic's configuration that its logs need.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct LogConfig {
     pub segment_size_bytes: u32,
     pub segment_ms: i64,
@@ -199,7 +202,7 @@ pub struct Log {
     disk: Arc<dyn Disk>,
     dir: Arc<str>,
     topic_id: TopicId,
-    config: LogConfig,
+    config: Arc<LogConfig>,
     /// The segments in order of base offset; the last one is active. Empty until a new log's first
     /// append.
     segments: Vec<Segment>,
@@ -243,7 +246,8 @@ pub struct Log {
     written_back: u32,
     /// Held while files other than segments are written. It contains the files' generation, so that
     /// a checkpoint superseded by a truncation or by compaction writes nothing.
-    writer: Arc<Mutex<u64>>,
+    writer: Arc<Mutex<Writer>>,
+    begun: parking_lot::Mutex<Begun>,
     generation: u64,
     truncations: u64,
     /// The offset below which the log has been compacted.
@@ -294,12 +298,12 @@ impl Log {
 
     fn empty(disk: Arc<dyn Disk>, dir: &str, config: LogConfig, start: Offset) -> Log {
         Log {
-            timeline: OwnTimeline(Arc::new(Timeline::new(Arc::clone(&disk), dir))),
+            timeline: OwnTimeline::default(),
             disk,
             dir: Arc::from(dir),
             topic_id: TopicId::ZERO,
             tail: Tail::new(Arc::clone(&config.tail_budget)),
-            config,
+            config: Arc::new(config),
             segments: Vec::new(),
             size_bytes: 0,
             local_log_start_offset: start,
@@ -322,7 +326,8 @@ impl Log {
             snapshots: BTreeSet::new(),
             pending_snapshots: Vec::new(),
             written_back: 0,
-            writer: Arc::new(Mutex::new(0)),
+            writer: Arc::new(Mutex::new(Writer::default())),
+            begun: parking_lot::Mutex::default(),
             generation: 0,
             truncations: 0,
             compacted_to: Offset::ZERO,
@@ -357,7 +362,7 @@ impl Log {
         if !Arc::ptr_eq(&config.tail_budget, &self.config.tail_budget) {
             self.tail = Tail::new(Arc::clone(&config.tail_budget));
         }
-        self.config = config;
+        self.config = Arc::new(config);
     }
 
     /// The first offset that is read from this disk; see also [`Log::log_start_offset`].
@@ -481,7 +486,9 @@ impl Log {
     /// it to release more.
     pub fn release_caches(&mut self) -> bool {
         self.tail.clear();
-        self.timeline().release();
+        if let Some(timeline) = self.used_timeline() {
+            timeline.release();
+        }
         if self.poisoned {
             return false;
         }

@@ -64,7 +64,7 @@ impl Job {
     }
 
     pub(super) fn is_checkpoint(&self) -> bool {
-        matches!(self, Job::Checkpoint(_) | Job::IdleCheckpoint(_))
+        matches!(self, Job::Checkpoint(_) | Job::Checkpoints(_))
     }
 
     pub(super) fn is_own_sync(&self) -> bool {

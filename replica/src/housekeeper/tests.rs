@@ -1,13 +1,14 @@
-//! Tests of which logs are checkpointed to keep recovery after a crash short.
+//! Tests of which logs are checkpointed to keep recovery after a crash short, and of the cost of
+//! maintenance for active and idle logs.
 
 use std::sync::Arc;
 
 use ottla_protocol::types::Offset;
 use ottla_storage::checkpoint;
+use ottla_storage::disk::memory::{InjectedError, Injection, Operation};
 
 use crate::clock::Times;
 use crate::manager::ReplicaManager;
-use crate::partition::Partition;
 use crate::scope::Scope;
 use crate::testing::{TestReplicas, run_at};
 
@@ -123,7 +124,9 @@ fn nobody_goes_through_partitions_that_rest_until_one_is_touched() {
             run_at(&mut housekeeper, began + Duration::from_secs(seconds));
             while test.replicas.flush.run_one() {}
         }
-        !housekeeper.may_checkpoint && !housekeeper.may_release
+        let chores = &test.replicas.partition_context.chores;
+        let is_done = |chore| chores.peek(chore, &partition.log_dir()).is_empty();
+        is_done(Chore::WriteHistory) && is_done(Chore::Checkpoint) && is_done(Chore::Release)
     };
     assert!(rests_after(125));
     append(&test, &partition, 10);
@@ -143,4 +146,69 @@ fn turns_that_are_due_close_together_share_a_wake_up() {
     let at = |ms| began + Duration::from_millis(ms);
     // Files are closed after 2 s, and the once-per-second tasks have drifted slightly later.
     assert_eq!(run_at(&mut housekeeper, at(1_005)), Some(at(2_005)));
+}
+
+/// Runs log maintenance and its jobs in each of these seconds. Before that, it appends a record to
+/// the first `active` partitions of the topic `t`.
+fn run_seconds(
+    test: &TestReplicas,
+    housekeeper: &mut LogMaintenance,
+    seconds: std::ops::Range<u64>,
+    active: i32,
+) {
+    for second in seconds {
+        (0..active).for_each(|index| append(test, &test.partition("t", index), 10));
+        run_at(housekeeper, test.now + Duration::from_secs(second));
+        test.settle();
+    }
+}
+
+#[test]
+fn a_minute_costs_an_active_partition_no_sync_of_its_own_and_few_changes() {
+    const ACTIVE: u64 = 100;
+    let mut test = TestReplicas::with_config(&[("ottla.durability", "memory")]);
+    test.create_topic("t", ACTIVE as i32);
+    test.configure("t", "retention.ms", "-1");
+    let dir = test.partition("t", 0).log_dir();
+    dir.recent_times.start();
+    let mut housekeeper = test.replicas.housekeeper_task(Scope::All);
+    test.now = test.replicas.clock.now();
+    run_seconds(&test, &mut housekeeper, 1..131, ACTIVE as i32);
+    for operation in [Operation::Sync, Operation::SyncDir] {
+        let fails = Injection::always(operation, InjectedError::Io);
+        for digit in 0..10 {
+            test.disk.inject(fails.clone().on(&format!("t-{digit}")));
+        }
+        test.disk.inject(fails.skip(ACTIVE / 4));
+    }
+    let before = test.disk.operations();
+    run_seconds(&test, &mut housekeeper, 131..191, ACTIVE as i32);
+    let besides_appends = test.disk.operations() - before - 60 * ACTIVE;
+    assert!(besides_appends <= 8 * ACTIVE, "{besides_appends}");
+    assert!(dir.is_online(), "there are at most 0.5 syncs per partition");
+    for partition in test.replicas.partitions.all() {
+        let marks = partition.checkpoint_marks().unwrap();
+        assert_eq!(marks.recovery_point, Offset(180));
+    }
+}
+
+#[test]
+fn only_the_checkpoint_files_visit_idle_partitions_beside_an_active_one() {
+    const IDLE: u64 = 500;
+    let mut test = TestReplicas::with_config(&[("ottla.durability", "memory")]);
+    test.create_topic("t", 1);
+    test.create_topic("idle", IDLE as i32);
+    test.configure("t", "retention.ms", "-1");
+    let mut housekeeper = test.replicas.housekeeper_task(Scope::All);
+    test.now = test.replicas.clock.now();
+    run_seconds(&test, &mut housekeeper, 1..91, 0);
+    let mut visits = |seconds, active| {
+        let before = test.partition_visits();
+        run_seconds(&test, &mut housekeeper, seconds, active);
+        test.partition_visits() - before
+    };
+    assert_eq!(visits(91..151, 0), 0);
+    // The high watermarks are written every five seconds.
+    let beside_one = visits(151..211, 1);
+    assert!(beside_one < 13 * IDLE, "{beside_one}");
 }

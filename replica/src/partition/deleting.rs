@@ -45,7 +45,7 @@ impl Partition {
             }
             let permit = self.advance_log_start(inner, reason, before)?;
             if permit.is_empty() {
-                inner.dir_assignment.marks_moved.raise();
+                self.history_changed(inner);
                 return Ok(marks.log_start_offset);
             }
             self.note_deletion(inner);

@@ -172,7 +172,7 @@ impl Partition {
                 let log = inner.log_mut()?;
                 log.inherit_times(append_metadata);
                 log.inherit_starts(append_metadata.deletion, leader.removals.as_ref());
-                inner.dir_assignment.marks_moved.raise();
+                self.history_changed(inner);
             }
             if let Err(error) = appended {
                 if inner.log()?.log_end_offset() == end {

@@ -13,9 +13,12 @@ use std::time::Duration;
 
 use ottla_protocol::batch::RecordBatch;
 use ottla_protocol::types::{LeaderEpoch, Offset};
-use ottla_storage::log::{AppendTimeMetadata, History, Kept, Reached, Timeline, WindowBound};
+use ottla_storage::log::{
+    AppendTimeMetadata, History, Kept, Log, LogError, NewTimes, Reached, Timeline, WindowBound,
+};
 
-use super::{Inner, Isolation, Partition, PartitionContext, PartitionError};
+use super::{Chore, Inner, Isolation, Partition, PartitionContext, PartitionError};
+use crate::log_dirs::LogDir;
 
 /// The minimum time for which retention keeps the records that a state reader has pinned. A reader
 /// that is idle for longer may lose expired records.
@@ -111,6 +114,7 @@ impl Partition {
         self.inherit_compaction(window.compaction, Offset::ZERO)?;
         self.with_lock_timeout(|inner, _| {
             inner.log_mut()?.inherit_times(window);
+            self.list(Chore::WriteHistory);
             Ok(())
         })
     }
@@ -217,7 +221,7 @@ impl Partition {
             && let Ok(log) = inner.log_mut()
         {
             log.note_deletion(stable_end, self.context.clock.wall_ms());
-            inner.dir_assignment.marks_moved.raise();
+            self.history_changed(inner);
         }
     }
 
@@ -229,7 +233,7 @@ impl Partition {
             && let Ok(log) = inner.log_mut()
         {
             log.note_expiry(has_window, stable_end, self.context.clock.wall_ms());
-            inner.dir_assignment.marks_moved.raise();
+            self.history_changed(inner);
         }
     }
 
@@ -250,9 +254,32 @@ impl Partition {
     /// Writes the append times and the state window if they have changed. A failed write is retried
     /// next time and not reported, because record appends detect a faulty disk.
     pub(crate) fn write_history(&self) {
-        if let Ok(Err(error)) = self.timeline().map(|timeline| timeline.write()) {
+        self.write_history_unless(|_| false);
+    }
+
+    /// Like [`Partition::write_history`], but may add the append times to `new` instead, which the
+    /// caller writes to the file of `dir`.
+    pub(crate) fn collect_history(&self, dir: &Arc<LogDir>, new: &mut NewTimes) {
+        self.write_history_unless(|log| self.is_in(dir) && log.collect_times(self.index, new));
+    }
+
+    /// `collect` runs under the lock, and returns whether it has taken care of the append times.
+    fn write_history_unless(&self, collect: impl FnOnce(&Log) -> bool) {
+        let found = self.with_lock_timeout(|inner, effects| {
+            effects.found_nothing = true;
+            let log = inner.log()?;
+            let timeline = log.used_timeline().cloned();
+            Ok(timeline.map(|timeline| (timeline, collect(log))))
+        });
+        let written: Result<(), LogError> = match found {
+            Ok(Some((timeline, true))) => timeline.write_bounds(),
+            Ok(Some((timeline, false))) => timeline.write(),
+            Err(PartitionError::DiskStalled) => return self.list(Chore::WriteHistory),
+            Ok(None) | Err(_) => return,
+        };
+        if let Err(error) = written {
             tracing::debug!(partition = ?self, %error, "could not write the append times of a log");
-            self.place.load().marks_moved.raise();
+            self.list(Chore::WriteHistory);
         }
     }
 

@@ -153,7 +153,7 @@ impl Partition {
             && log.window_start() >= start
         {
             log.inherit(append_metadata);
-            self.place.load().marks_moved.raise();
+            self.history_changed(inner);
         }
         if rises {
             self.note_deletion(inner);

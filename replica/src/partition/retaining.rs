@@ -102,6 +102,8 @@ impl Partition {
         now_ms: i64,
     ) -> Result<RetentionCheck, PartitionError> {
         self.with(|inner, _| {
+            // The state window may drop earlier log start offsets.
+            self.list(super::Chore::WriteHistory);
             let config = self.config();
             let retention = retention_of(&config);
             let reason = reason_of(inner);

@@ -82,6 +82,18 @@ impl Flush {
         FlushWork::commit(journal, &mut works)
     }
 
+    /// Like [`Flush::run`] for each of these flushes of one log directory, with shared syncs.
+    pub(crate) fn run_together<'a>(
+        flushes: impl Iterator<Item = &'a Flush>,
+    ) -> Vec<std::io::Result<()>> {
+        let works: Vec<_> = flushes.map(|flush| &flush.work).collect();
+        FlushWork::run_together(&works)
+    }
+
+    pub(crate) fn checkpoint_bytes(&self) -> usize {
+        self.work.checkpoint_bytes()
+    }
+
     pub(crate) fn journal_bytes(&self) -> u64 {
         self.work.journal_bytes()
     }
@@ -543,6 +555,7 @@ impl Partition {
                 return FlushDue::No;
             };
             let was_cut = log.was_truncated_since(&flush.work);
+            let was_superseded = flush.work.was_superseded();
             log.finish_flush(flush.work, result);
             if log.poisoned() {
                 self.leave(inner, LogSlot::Offline, effects);
@@ -554,6 +567,9 @@ impl Partition {
             }
             if failed {
                 return inner.state.flush_postponed(now);
+            }
+            if was_superseded {
+                inner.state.checkpoint_postponed();
             }
             inner.dirty.clean_to(flush.position);
             // After a truncation, the flushed offsets may belong to different records.

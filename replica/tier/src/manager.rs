@@ -6,10 +6,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ottla_controller::Service;
+use ottla_controller::{MetadataImage, Service};
 use ottla_protocol::tiering::RepairReply;
 use ottla_protocol::topic_name::hidden_id;
 use ottla_protocol::types::{LeaderEpoch, Offset};
+use ottla_replica::partition::map::HostedTopic;
 use ottla_replica::partition::{Partition, TierView};
 use ottla_replica::task::{Executor, Notifier, Task};
 use ottla_service::{CopyKind, Reporter, pick_owner};
@@ -102,7 +103,13 @@ impl ManagerTask {
     fn look(&mut self, is_round: bool, now: Instant) {
         let tier = &self.tier;
         self.first_check.update(tier);
-        for partition in tier.partitions.all() {
+        let mut topics = tier.partitions.topics();
+        if !is_round {
+            let image = tier.metadata.image();
+            topics.retain(|topic| may_have_tier(topic, &image));
+        }
+        let partitions = topics.iter().flat_map(|it| it.partitions.iter().flatten());
+        for partition in partitions.cloned() {
             let is_urgent = || {
                 let is_low = partition.log_dir().space.state().is_low();
                 // A broker that is elected just after its start does not wait for the next round.
@@ -182,6 +189,14 @@ impl ManagerTask {
             }));
         }
     }
+}
+
+/// Decides by the topic, so that the partitions of other topics are not locked every second.
+fn may_have_tier(topic: &HostedTopic, image: &MetadataImage) -> bool {
+    let first = topic.partitions.iter().flatten().next();
+    let known = image.topics.by_id(topic.id);
+    first.is_some_and(|one| one.config().tiering.is_enabled)
+        || known.is_none_or(|it| it.partitions.iter().any(|one| one.tier.is_some()))
 }
 
 impl Task for ManagerTask {

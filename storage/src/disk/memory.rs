@@ -327,6 +327,28 @@ impl Disk for MemoryDisk {
         self.change(Operation::SyncDir, path, |tree, _| tree.sync_dir(path))
     }
 
+    /// This is one operation. It takes two folders already, so that small simulations meet it.
+    fn sync_folders(&self, folders: &[&str]) -> io::Result<()> {
+        if folders.len() < 2 {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        self.shared.wait_while_hanging();
+        self.change(Operation::SyncDir, "", |tree, _| {
+            for folder in folders {
+                let Ok(entries) = tree.list(folder) else {
+                    continue;
+                };
+                for entry in entries.iter().filter(|entry| !entry.is_dir) {
+                    tree.file(&format!("{folder}/{}", entry.name))?
+                        .lock()
+                        .sync();
+                }
+                tree.sync_dir(folder)?;
+            }
+            tree.sync_dir("")
+        })
+    }
+
     fn modified_ms(&self, _path: &str) -> io::Result<Option<i64>> {
         Ok(None)
     }

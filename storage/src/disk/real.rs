@@ -39,6 +39,9 @@ const EMERGENCY_CLOSE_COUNT: usize = 16;
 /// FUSE, for example, Linux answers `syncfs` with success without asking the file system.
 const HONOUR_SYNCFS: [u32; 3] = [0xef53, 0x5846_5342, 0x9123_683e];
 
+/// `syncfs` also waits for other programs' writes, so this many folders are synced one by one.
+const FOLDERS_SINGLY_MAX: usize = 16;
+
 /// One log directory of a file system.
 pub struct RealDisk {
     shared: Arc<Shared>,
@@ -338,6 +341,24 @@ impl Disk for RealDisk {
             return Err(ErrorKind::Unsupported.into());
         }
         self.shared.syncfs.run(&self.shared.root)
+    }
+
+    fn sync_folders(&self, folders: &[&str]) -> io::Result<()> {
+        if !self.shared.honours_syncfs || folders.len() <= FOLDERS_SINGLY_MAX {
+            return Err(ErrorKind::Unsupported.into());
+        }
+        let root = &self.shared.root;
+        let device = rustix::fs::fstat(root)?.st_dev;
+        for folder in folders {
+            check_path(folder)?;
+            match rustix::fs::statat(root, *folder, AtFlags::empty()) {
+                // The folder is a mount point, or a link to another file system.
+                Ok(stat) if stat.st_dev != device => return Err(ErrorKind::Unsupported.into()),
+                Ok(_) | Err(Errno::NOENT) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        self.shared.syncfs.run(root)
     }
 
     fn modified_ms(&self, path: &str) -> io::Result<Option<i64>> {

@@ -3,15 +3,16 @@
 //!
 //! The work is prepared under the partition's lock, run without it, and completed under it. This
 //! module enforces the order: first the segments are synced, then the other files are written and
-//! synced, then the directory is synced. Only then may the checkpointed offset advance. A producer
-//! snapshot in the directory thus guarantees that everything below it is on disk.
+//! synced (`checkpoint/files.rs`). Only then may the checkpointed offset advance. A producer
+//! snapshot in the directory thus guarantees that everything below it is on disk. The checkpoints
+//! of many logs can run together and share their syncs.
 //!
 //! A failed segment sync poisons the log, because the kernel has marked the pages clean and a
 //! second sync would falsely succeed. A checkpoint file that cannot be written only leaves the
 //! checkpoint unchanged, and a flush that lacked a file descriptor remains due. The caller decides
 //! when to flush.
 
-use std::io::{self, IoSlice};
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -20,19 +21,26 @@ use ottla_protocol::types::Offset;
 use super::error::{AtPath, LogError};
 use super::index::{self, Persisted, SegmentIndex};
 use super::journaled::FilePosition;
-use super::producers::idle::IdleFile;
 use super::producers::snapshot;
 use super::segment::{Segment, path};
+use super::unsynced::Barrier;
 use super::zeros::ZerosMark;
-use super::{Log, Timeline, metadata};
-use crate::checkpoint::{LEADER_EPOCHS, format_leader_epochs};
+use super::{Log, metadata};
+use crate::checkpoint::format_leader_epochs;
 use crate::disk::{
-    Disk, DiskFile, UnsyncedPermit, WHOLE_FILE_BYTES, clone_error, is_out_of_descriptors,
-    open_or_create, parent, remove_if_exists, write_file_atomically, write_file_in_place,
+    Disk, DiskFile, UnsyncedPermit, WHOLE_FILE_BYTES, clone_error, is_out_of_descriptors, parent,
+    remove_if_exists,
 };
 use crate::journal::{Append, LogState};
 use crate::layout::SegmentFile;
 use crate::sync::Mutex;
+
+mod files;
+#[cfg(test)]
+mod tests;
+
+pub(super) use files::Writer;
+use files::{CheckpointWork, FileWrite, write_files};
 
 /// A checkpoint writes the active segment's indexes only after this many new bytes, because
 /// recovery scans less than that quickly.
@@ -66,55 +74,28 @@ pub struct FlushWork {
     pub(super) permit: Option<UnsyncedPermit>,
 }
 
-/// The files of a checkpoint.
-struct CheckpointWork {
-    writer: Arc<Mutex<u64>>,
-    timeline: Arc<Timeline>,
-    writes: Vec<FileWrite>,
-    indexes: Vec<(Offset, Persisted)>,
-    idle_producers: Vec<IdleFile>,
-    snapshots: Vec<(Offset, Vec<u8>)>,
-    obsolete_snapshots: Vec<Offset>,
-    epochs: Option<String>,
-    epochs_version: u64,
-    outcome: Mutex<Option<io::Result<()>>>,
-}
-
-struct FileWrite {
-    path: String,
-    position: u64,
-    bytes: Vec<u8>,
-    /// Set for an optional file, which is written only to clear stale content.
-    only_existing: bool,
-    comes_last: bool,
-}
-
-impl FileWrite {
-    fn run(&self, disk: &dyn Disk) -> io::Result<()> {
-        let file = if self.only_existing {
-            match disk.open(&self.path) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-                other => other?,
-            }
-        } else {
-            open_or_create(disk, &self.path)?
-        };
-        file.write_at(self.position, &[IoSlice::new(&self.bytes)])?;
-        let end = self.position + self.bytes.len() as u64;
-        if file.len_bytes()? > end {
-            file.truncate(end)?;
-        }
-        file.sync_data()
-    }
+/// The checkpoints that a log has begun.
+#[derive(Default)]
+pub(super) struct Begun {
+    count: u64,
+    /// The snapshots of unfinished checkpoints. Their files may exist although the log does not
+    /// list them, and a truncation must remove them too.
+    snapshots: Vec<Offset>,
 }
 
 impl FlushWork {
     /// Whether there is nothing to do, in which case the work need not be run or finished.
     pub fn is_empty(&self) -> bool {
-        self.files.is_empty()
-            && !self.sync_metadata
-            && !self.sync_directory
-            && self.checkpoint.is_none()
+        !self.has_syncs() && self.checkpoint.is_none()
+    }
+
+    fn has_syncs(&self) -> bool {
+        !self.files.is_empty() || self.sync_metadata || self.sync_directory
+    }
+
+    /// Returns the memory that the content of the checkpoint's files takes.
+    pub fn checkpoint_bytes(&self) -> usize {
+        self.checkpoint.as_ref().map_or(0, |one| one.size_bytes())
     }
 
     /// Starts write-back of the data that [`FlushWork::run`] will wait for. This hint helps when
@@ -128,7 +109,31 @@ impl FlushWork {
     /// Blocks on the disk; call it without the partition's lock, and only once. An error means
     /// that the segments' bytes may be lost.
     pub fn run(&self) -> io::Result<()> {
-        let synced = self.sync_files();
+        self.sync_segments(&Barrier::singly(&*self.disk))?;
+        if let Some(checkpoint) = self.checkpoint.as_deref() {
+            write_files(&*self.disk, vec![checkpoint]);
+        }
+        Ok(())
+    }
+
+    /// Like [`FlushWork::run`] for each work, but with a number of syncs that does not depend on
+    /// the number of logs, if the disk allows it. The logs must be in the root of the same disk.
+    pub fn run_together(works: &[&FlushWork]) -> Vec<io::Result<()>> {
+        let Some(disk) = works.first().map(|work| &*work.disk) else {
+            return Vec::new();
+        };
+        let unsynced = works.iter().filter(|it| it.has_syncs() || it.sync_parent);
+        let folders: Vec<&str> = unsynced.map(|work| &*work.dir).collect();
+        let barrier = Barrier::over(disk, &folders);
+        let results: Vec<_> = works.iter().map(|it| it.sync_segments(&barrier)).collect();
+        let synced = works.iter().zip(&results).filter(|(_, it)| it.is_ok());
+        let checkpoints = synced.filter_map(|(work, _)| work.checkpoint.as_deref());
+        write_files(disk, checkpoints.collect());
+        results
+    }
+
+    fn sync_segments(&self, barrier: &Barrier<'_>) -> io::Result<()> {
+        let synced = self.sync_files(barrier);
         if let Some(state) = &self.state {
             // The journal syncs the same files, and the kernel reports an error to only one of the
             // two, so they share it.
@@ -138,68 +143,21 @@ impl FlushWork {
                 return Err(io::Error::other("an earlier sync of the log failed"));
             }
         }
-        synced?;
-        if let Some(checkpoint) = &self.checkpoint {
-            let outcome = checkpoint.run(&*self.disk, &self.dir, self.generation);
-            // A superseded checkpoint has no outcome.
-            *checkpoint.outcome.lock() = outcome.map(|ran| ran.then_some(())).transpose();
-        }
-        Ok(())
+        synced
     }
 
-    fn sync_files(&self) -> io::Result<()> {
-        for file in &self.files {
-            file.sync_data()?;
-        }
-        if self.sync_metadata {
+    fn sync_files(&self, barrier: &Barrier<'_>) -> io::Result<()> {
+        barrier.files(&self.files)?;
+        if self.sync_metadata && !barrier.is_passed() {
             metadata::sync(&*self.disk, &self.dir)?;
         }
         if self.sync_directory {
-            self.disk.sync_dir(&self.dir)?;
+            barrier.names(&self.dir)?;
         }
         if self.sync_parent {
-            self.disk.sync_dir(parent(&self.dir))?;
+            barrier.names(parent(&self.dir))?;
         }
         Ok(())
-    }
-}
-
-impl CheckpointWork {
-    /// Writes the checkpoint's files. Returns false if it was superseded and did nothing.
-    fn run(&self, disk: &dyn Disk, dir: &str, generation: u64) -> io::Result<bool> {
-        let overtaken = self.writer.lock();
-        if *overtaken != generation {
-            return Ok(false);
-        }
-        // Write the offset indexes last, so that even after a power failure an offset index implies
-        // the segment's other indexes.
-        for write in self.writes.iter().filter(|write| !write.comes_last) {
-            write.run(disk)?;
-        }
-        if !self.writes.is_empty() {
-            disk.sync_dir(dir)?;
-        }
-        for write in self.writes.iter().filter(|write| write.comes_last) {
-            write.run(disk)?;
-        }
-        for file in &self.idle_producers {
-            file.write((disk, dir), (disk, dir))?;
-        }
-        // Write the epochs first, so that a snapshot implies those of the records below it.
-        if let Some(epochs) = &self.epochs {
-            write_file_atomically(disk, &format!("{dir}/{LEADER_EPOCHS}"), epochs.as_bytes())?;
-        }
-        for (offset, bytes) in &self.snapshots {
-            let path = path(dir, *offset, SegmentFile::ProducerSnapshot);
-            write_file_in_place(disk, &path, bytes)?;
-        }
-        // Ignore a failure, because recovery does not need the append times.
-        let _ = self.timeline.sync();
-        disk.sync_dir(dir)?;
-        for offset in &self.obsolete_snapshots {
-            remove_if_exists(disk, &path(dir, *offset, SegmentFile::ProducerSnapshot))?;
-        }
-        Ok(true)
     }
 }
 
@@ -295,6 +253,9 @@ impl Log {
         let epochs = epochs_changed.then(|| self.epochs.preceded_by(&self.deleted_epochs));
         let mut checkpoint = CheckpointWork {
             writer: Arc::clone(&self.writer),
+            generation: self.generation,
+            number: 0,
+            dir: Arc::clone(&self.dir),
             timeline: Arc::clone(self.timeline()),
             writes: Vec::new(),
             indexes: Vec::new(),
@@ -312,6 +273,14 @@ impl Log {
             && checkpoint.snapshots.is_empty()
             && checkpoint.epochs.is_none();
         if !idle {
+            let mut begun = self.begun.lock();
+            begun.count += 1;
+            checkpoint.number = begun.count;
+            for (offset, _) in &checkpoint.snapshots {
+                if !begun.snapshots.contains(offset) {
+                    begun.snapshots.push(*offset);
+                }
+            }
             work.checkpoint = Some(Box::new(checkpoint));
         }
         work
@@ -410,6 +379,7 @@ impl Log {
         self.idle_producers.written(&checkpoint.idle_producers);
         for (offset, _) in &checkpoint.snapshots {
             self.snapshots.insert(*offset);
+            self.begun.get_mut().snapshots.retain(|it| it != offset);
             self.pending_snapshots
                 .retain(|(pending, _)| pending != offset);
         }
@@ -432,6 +402,22 @@ impl Log {
             if at < active && self.segment_end(at) <= self.recovery_point {
                 self.segments[at].release(true);
             }
+        }
+    }
+
+    /// Durably removes the snapshots that unfinished checkpoints may have written. The caller has
+    /// superseded those checkpoints.
+    pub(super) fn remove_unfinished_snapshots(&mut self) -> Result<(), LogError> {
+        let mut unfinished = std::mem::take(&mut self.begun.get_mut().snapshots);
+        unfinished.retain(|offset| !self.snapshots.contains(offset));
+        for offset in &unfinished {
+            let path = path(&self.dir, *offset, SegmentFile::ProducerSnapshot);
+            remove_if_exists(&*self.disk, &path).at_path(&path)?;
+        }
+        if unfinished.is_empty() {
+            Ok(())
+        } else {
+            self.sync_directory()
         }
     }
 
@@ -476,12 +462,18 @@ impl FlushWork {
         let outcome = self.checkpoint.as_ref()?.outcome.lock();
         outcome.as_ref()?.as_ref().err().map(clone_error)
     }
+
+    /// Whether the checkpoint, after it has run, gave way to a truncation, compaction or a later
+    /// checkpoint.
+    pub fn was_superseded(&self) -> bool {
+        let checkpoint = self.checkpoint.as_ref();
+        checkpoint.is_some_and(|one| one.outcome.lock().is_none())
+    }
 }
 
 /// Adds the writes for the index entries that are not in the files yet, or for all entries if the
 /// files cannot be trusted. The offset index comes last, because recovery resumes from its last
-/// entry and the other indexes must not lag behind it. Each file is synced before the next is
-/// written.
+/// entry and the other indexes must not lag behind it.
 fn index_writes(dir: &str, segment: &Segment, index: &SegmentIndex, writes: &mut Vec<FileWrite>) {
     let from = if index.persisted.sound {
         index.persisted

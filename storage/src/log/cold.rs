@@ -12,6 +12,7 @@ use ottla_protocol::record::RecordLimits;
 use ottla_protocol::types::Offset;
 
 use super::Log;
+use super::checkpoint::Writer;
 use super::error::ReadError;
 use super::index::AbortedTransaction;
 use super::read::{LogRead, Reader, SegmentRef};
@@ -66,7 +67,7 @@ pub struct ColdRead {
 /// Identifies the log, and the generation of its files, from which a result was read.
 #[derive(Clone)]
 pub struct Stamp {
-    log: Arc<Mutex<u64>>,
+    log: Arc<Mutex<Writer>>,
     generation: u64,
 }
 

@@ -31,7 +31,7 @@ impl Log {
         // If compaction has removed the first batches, keep the original's log start offset, and
         // with it the range of past states that can be rebuilt.
         let from = from.min(original.local_log_start_offset);
-        let mut copy = Log::empty(disk, dir, original.config.clone(), from);
+        let mut copy = Log::empty(disk, dir, original.config().clone(), from);
         copy.topic_id = original.topic_id;
         // The batches to be copied are compacted at least this far.
         copy.compacted_to = original.compacted_to;
@@ -92,7 +92,7 @@ impl Log {
             self.log_end_offset = end;
             self.roll(end, now_ms)?;
         }
-        self.config = original.config.clone();
+        self.config = Arc::clone(&original.config);
         self.inherit(&original.timeline().append_metadata(&(end..end)));
         let past = original.timeline();
         self.timeline().note_cleaned_to(past.cleaned_to());

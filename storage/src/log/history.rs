@@ -5,7 +5,8 @@
 //!
 //! Invariants:
 //! - Append times never decrease with offsets. A time is exact or absent: lost times leave a gap.
-//! - No file refers to truncated offsets: the times are truncated, durably, before the log is.
+//! - No file of the log refers to truncated offsets: the times are truncated, durably, before the
+//!   log is. The entries of the directory's files (`history/recent.rs`) name their leader epoch.
 //! - The window is advanced on disk before compaction removes a record. If the log start offset
 //!   differs from the one recorded in the window, the window advances as soon as the replica
 //!   becomes leader, so a deletion needs no sync.
@@ -14,7 +15,7 @@
 //! This module knows nothing of keys, states or the clock. The caller decides when times are
 //! written.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use ottla_protocol::batch::BatchHeader;
 use ottla_protocol::types::Offset;
@@ -25,6 +26,7 @@ use super::error::LogError;
 mod expired;
 mod format;
 mod local_start;
+mod recent;
 mod shrink;
 mod timeline;
 mod times_file;
@@ -36,7 +38,9 @@ mod tests;
 pub use expired::Kept;
 pub(super) use local_start::read_local_start;
 pub use ottla_protocol::append_times::{AppendTimeMetadata, Removals, Span, WindowBound};
+pub use recent::{NewTimes, RecentTimes};
 pub use shrink::Shrinking;
+pub(super) use timeline::UnsyncedTimes;
 pub use timeline::{Reached, Timeline};
 pub(crate) use window::deleted_below;
 pub(super) use window::{close_window, compacted_below, compaction_bound};
@@ -72,19 +76,29 @@ pub struct History {
 }
 
 /// The log's owning handle to its timeline. Dropping it disables the timeline, because the
-/// directory may then be reused by a new topic.
-pub(super) struct OwnTimeline(pub(super) Arc<Timeline>);
+/// directory may then be reused by a new topic. It is created at its first use, because a broker
+/// may have very many logs that were never written.
+#[derive(Default)]
+pub(super) struct OwnTimeline(OnceLock<Arc<Timeline>>);
 
 impl Drop for OwnTimeline {
     fn drop(&mut self) {
-        self.0.memory.lock().is_gone = true;
+        if let Some(timeline) = self.0.get() {
+            timeline.memory.lock().is_gone = true;
+        }
     }
 }
 
 impl Log {
     /// Returns the timeline, for use without the log's lock.
     pub fn timeline(&self) -> &Arc<Timeline> {
-        &self.timeline.0
+        let create = || Arc::new(Timeline::new(Arc::clone(&self.disk), &self.dir));
+        self.timeline.0.get_or_init(create)
+    }
+
+    /// Returns the timeline, unless it has never been used and is therefore empty.
+    pub fn used_timeline(&self) -> Option<&Arc<Timeline>> {
+        self.timeline.0.get()
     }
 
     /// Returns the log's history. `stable_end` is the highest offset at which a state can be read.
@@ -109,6 +123,9 @@ impl Log {
     /// On a leader, restarts the window (the range of past states that can be rebuilt) at the
     /// current time if the log start offset has changed since the last recorded deletion.
     pub fn note_deletion(&mut self, stable_end: Offset, now_ms: i64) {
+        if self.used_timeline().is_none() && self.log_start_offset() == Offset::ZERO {
+            return;
+        }
         let mut memory = self.timeline().memory.lock();
         let now_ms = memory.tick(now_ms);
         if let Some(bound) = self.unnoted_deletion(memory.deletion, stable_end, now_ms) {

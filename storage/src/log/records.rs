@@ -15,6 +15,8 @@
 //! and transaction, and its new size must be within the limit. Memory is bounded by the codecs'
 //! windows and the configured limits.
 
+use std::sync::Arc;
+
 use ottla_protocol::batch::{BatchHeader, Compression, RecordBatch, TimestampType};
 use ottla_protocol::record::{
     Codec, RecordError, Records, has_few_keys, hash_keys, inspect, is_common, rewrite,
@@ -22,7 +24,7 @@ use ottla_protocol::record::{
 
 use super::error::AppendError;
 use super::validate::{self, Rules};
-use super::{LogConfig, Validation};
+use super::{Log, LogConfig, Validation};
 
 /// Uncompressed batches up to this size are read and compressed in less than a millisecond.
 const SHORT_BYTES: usize = 16 << 10;
@@ -49,15 +51,29 @@ impl LogConfig {
     /// Returns the validator that client batches must pass before they are appended.
     pub fn record_validator(&self) -> RecordValidator {
         RecordValidator {
-            config: self.clone(),
+            config: Arc::new(self.clone()),
         }
+    }
+}
+
+impl Log {
+    /// Returns the validator for this log's configuration. If `last` has an equal one, the log
+    /// shares its memory. Otherwise the new validator replaces `last`.
+    pub fn share_validator(&mut self, last: &mut Arc<RecordValidator>) -> Arc<RecordValidator> {
+        if last.config == self.config {
+            self.config = Arc::clone(&last.config);
+        } else {
+            let config = Arc::clone(&self.config);
+            *last = Arc::new(RecordValidator { config });
+        }
+        Arc::clone(last)
     }
 }
 
 /// Validates, and if necessary recompresses, the records of a batch.
 #[derive(Debug)]
 pub struct RecordValidator {
-    config: LogConfig,
+    config: Arc<LogConfig>,
 }
 
 impl RecordValidator {

@@ -42,6 +42,13 @@ pub struct TailBudget {
     used_bytes: AtomicUsize,
 }
 
+/// Two budgets are equal only if they are the same one.
+impl PartialEq for TailBudget {
+    fn eq(&self, other: &TailBudget) -> bool {
+        std::ptr::eq(self, other)
+    }
+}
+
 impl TailBudget {
     pub fn new(limit_bytes: usize) -> Arc<TailBudget> {
         Arc::new(TailBudget {

@@ -206,7 +206,8 @@ impl Log {
         let Truncation { at, end, .. } = cut;
         let writer = Arc::clone(&self.writer);
         let mut writer = writer.lock();
-        *writer = self.begin_truncation()?;
+        writer.generation = self.begin_truncation()?;
+        self.remove_unfinished_snapshots()?;
         self.remove_snapshots_above(end)?;
         self.remove_segments_after(at)?;
         self.remove_index_files(self.segments[at].base_offset)?;
@@ -342,7 +343,8 @@ impl Log {
     fn start_over(&mut self, offset: Offset) -> Result<(), LogError> {
         let writer = Arc::clone(&self.writer);
         let mut writer = writer.lock();
-        *writer = self.begin_truncation()?;
+        writer.generation = self.begin_truncation()?;
+        self.remove_unfinished_snapshots()?;
         self.remove_snapshots_above(Offset(-1))?;
         self.sync_directory()?;
         while let Some(last) = self.segments.last() {

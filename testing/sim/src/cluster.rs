@@ -756,6 +756,7 @@ fn config(node: i32, brokers: i32, journal_bytes: &str, more: &[(&str, &str)]) -
         ("ottla.disk.reject.free.bytes", &reject_bytes),
         ("ottla.journal.bytes", journal_bytes),
         ("replica.lag.time.max.ms", "3000"),
+        ("log.flush.offset.checkpoint.interval.ms", "11000"),
         ("offsets.topic.num.partitions", "1"),
         ("transaction.state.log.num.partitions", "1"),
         ("transaction.state.log.min.isr", "2"),

@@ -93,7 +93,7 @@ pub(super) struct Compaction {
     dir: Arc<str>,
     limits: CompactionLimits,
     pub(super) guard: Option<Arc<TombstoneGuard>>,
-    config: LogConfig,
+    config: Arc<LogConfig>,
     sources: Vec<Source>,
     /// The segments after the sources, which may hold markers of transactions that began in the
     /// sources.
@@ -229,7 +229,7 @@ impl Log {
         Ok(Compaction {
             disk: Arc::clone(&self.disk),
             dir: Arc::clone(&self.dir),
-            config: self.config.clone(),
+            config: Arc::clone(&self.config),
             sources: all,
             later,
             first_dirty: cleanable.first_dirty,

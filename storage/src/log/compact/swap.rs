@@ -28,6 +28,7 @@ use super::round::{Compaction, Rewritten, cleaned_path};
 use crate::disk::{DirEntry, Disk, DiskFile, remove_if_exists};
 use crate::layout::SegmentFile;
 use crate::log::Log;
+use crate::log::checkpoint::Writer;
 use crate::log::error::{AtPath, LogError};
 use crate::log::journaled::JournalLink;
 use crate::log::retain::OldFiles;
@@ -54,7 +55,7 @@ pub(in crate::log) struct PendingSwap {
 pub(super) struct Swap {
     disk: Arc<dyn Disk>,
     dir: Arc<str>,
-    writer: Arc<Mutex<u64>>,
+    writer: Arc<Mutex<Writer>>,
     /// The generation of the log's files when the swap began. Any change to them increments it.
     generation: u64,
     truncations: u64,
@@ -80,7 +81,7 @@ impl Swap {
     pub(super) fn commit(&self) -> Result<(), CompactionError> {
         // Holding this lock excludes a concurrent truncation.
         let writer = self.writer.lock();
-        if *writer != self.generation {
+        if writer.generation != self.generation {
             return Err(CompactionError::Overtaken);
         }
         if let Some(journal) = &self.journal {
@@ -194,7 +195,7 @@ impl Log {
         // Invalidate any running checkpoint, which must not write the sources' indexes.
         self.generation += 1;
         self.forget_damaged();
-        *writer = self.generation;
+        writer.generation = self.generation;
         let mut old = OldFiles::none(&self.disk);
         if let Err(error) = self.retire_sources(&output, &mut old) {
             self.poisoned = true;

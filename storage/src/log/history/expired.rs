@@ -47,7 +47,10 @@ impl Log {
 
     /// Returns the log start offset of the oldest state that can still be rebuilt.
     pub fn window_start(&self) -> Offset {
-        let memory = self.timeline().memory.lock();
+        let Some(timeline) = self.used_timeline() else {
+            return self.local_log_start_offset;
+        };
+        let memory = timeline.memory.lock();
         let oldest = self.earlier(&memory).first().map(|bound| bound.below);
         oldest.map_or(self.local_log_start_offset, |at| {
             at.min(self.local_log_start_offset)
@@ -58,7 +61,10 @@ impl Log {
     /// it may be deleted.
     pub fn readable_from(&self) -> Offset {
         let start = self.window_start();
-        let memory = self.timeline().memory.lock();
+        let Some(timeline) = self.used_timeline() else {
+            return start;
+        };
+        let memory = timeline.memory.lock();
         let pinned = memory.pins.range(self.segments_start()..).next();
         // The tier has all records from its start on, so such a reader needs no local segment.
         let pinned = pinned.filter(|(at, _)| self.tier_start.is_none_or(|tier| **at < tier));
@@ -129,7 +135,10 @@ impl Log {
     /// Drops the start offsets that no state from `oldest_ms` on needs, and the expired pins.
     pub fn release_expired(&mut self, oldest_ms: i64, now_ms: i64) {
         let window_start = self.window_start();
-        let memory = &mut *self.timeline().memory.lock();
+        let Some(timeline) = self.used_timeline() else {
+            return;
+        };
+        let memory = &mut *timeline.memory.lock();
         let successors = memory.earlier.iter().chain([&memory.deletion]).skip(1);
         let passed = successors.take_while(|next| next.time_ms <= Some(oldest_ms));
         memory.earlier.drain(..passed.count());
@@ -143,7 +152,10 @@ impl Log {
 
     /// Stops keeping records below `offset` for state reads.
     pub fn forget_expired(&mut self, offset: Offset) {
-        let mut memory = self.timeline().memory.lock();
+        let Some(timeline) = self.used_timeline() else {
+            return;
+        };
+        let mut memory = timeline.memory.lock();
         memory.earlier.retain(|bound| bound.below >= offset);
         memory.pins.retain(|start, _| *start >= offset);
     }

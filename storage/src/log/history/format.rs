@@ -58,7 +58,7 @@ fn frame_body<'a>(reader: &mut Reader<'a>) -> Option<Reader<'a>> {
 }
 
 /// Reads a checksum and `len` bytes, and verifies them.
-fn checked<'a>(reader: &mut Reader<'a>, len: usize) -> Option<Reader<'a>> {
+pub(super) fn checked<'a>(reader: &mut Reader<'a>, len: usize) -> Option<Reader<'a>> {
     let crc = reader.i32().ok()?.cast_unsigned();
     let body = reader.take(len).ok()?;
     (crc32c::crc32c(body) == crc).then(|| Reader::new(body))

@@ -41,7 +41,7 @@ impl Log {
     /// the last one.
     pub fn begin_shrinking(&self) -> Option<Shrinking> {
         let start = self.readable_from();
-        let memory = self.timeline().memory.lock();
+        let memory = self.used_timeline()?.memory.lock();
         let compacted = memory.compaction.below.min(memory.compaction.cut);
         let thinned = start..compacted.clamp(start, self.log_end_offset);
         (thinned.end > memory.shrunk_to).then(|| Shrinking {

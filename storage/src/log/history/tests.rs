@@ -173,7 +173,7 @@ impl Story {
                 }
             }
         }
-        let copy = Timeline::new(Arc::new(MemoryDisk::new()), "copy");
+        let copy = Timeline::new(Arc::new(MemoryDisk::new()), &Arc::from("copy"));
         let middle = Offset(rng.random_range(start..=end));
         for part in [Offset(start)..middle, middle..Offset(end)] {
             let sent = self.log.timeline().append_metadata(&part).encode();

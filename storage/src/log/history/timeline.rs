@@ -17,11 +17,16 @@ use parking_lot::Mutex;
 use super::expired::Pin;
 use super::format::PAGE_BYTES;
 use super::times_file::{NAME, TimesFile};
-use crate::disk::{Disk, open_or_create};
+use super::window::AFTER_DELETION;
+use crate::disk::{Disk, DiskFile, open_or_create};
 use crate::log::error::{AtPath, LogError};
+use crate::log::unsynced::Barrier;
 
 /// The maximum number of unwritten spans. While the disk rejects writes, further times are dropped.
 const UNWRITTEN_MAX: usize = 1 << 16;
+/// This many unwritten spans go to the log's own file and not to the directory's, which bounds the
+/// memory that they take until the next checkpoint.
+const OWN_WRITE_COUNT: usize = 128;
 /// The number of written spans that stay in memory, for followers that lag slightly.
 const KEPT_MAX: usize = 256;
 /// The minimum number of spans read from the file at a time.
@@ -51,6 +56,10 @@ pub(super) struct Files {
     pub(super) len_bytes: u64,
     /// The number of times the append times file was truncated.
     pub(super) truncations: u64,
+    /// The number of writes to the append times file and the deletion file.
+    pub(super) writes: u64,
+    /// The append times below this offset are known to be synced.
+    synced_to: Offset,
     pub(super) times_unsynced: bool,
     pub(super) deletion: WindowBound,
     pub(super) earlier: Vec<WindowBound>,
@@ -62,6 +71,32 @@ pub(super) struct Files {
     pub(super) thin_pages: u64,
 }
 
+/// The files of a timeline that were written and still need a sync.
+pub(in crate::log) struct UnsyncedTimes {
+    timeline: Arc<Timeline>,
+    files: Vec<Arc<dyn DiskFile>>,
+    /// The counters of [`Files`] after the write.
+    writes: u64,
+    truncations: u64,
+    end: Offset,
+}
+
+impl UnsyncedTimes {
+    /// Makes the times durable, once the names in the log's folder are.
+    pub(in crate::log) fn sync(self, barrier: &Barrier<'_>) -> io::Result<()> {
+        barrier.files(&self.files)?;
+        let mut files = self.timeline.files.lock();
+        if files.truncations == self.truncations {
+            files.synced_to = files.synced_to.max(self.end);
+        }
+        if files.writes == self.writes {
+            files.times_unsynced = false;
+            files.deletion_unsynced = false;
+        }
+        Ok(())
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Memory {
     /// The last span before those in `recent`.
@@ -70,6 +105,8 @@ pub(super) struct Memory {
     /// The number of `recent` spans that are in the file. `sealed` also counts those being written.
     written: usize,
     sealed: usize,
+    /// The number of `recent` spans that were collected for the directory's file (`recent.rs`).
+    collected: usize,
     /// The latest append time assigned or reported. Later appends never get an earlier one.
     pub(super) clock_ms: i64,
     /// The log end offset and the time at which the log was opened.
@@ -102,6 +139,20 @@ impl Memory {
 
     fn unwritten(&self) -> usize {
         self.recent.len() - self.written
+    }
+
+    /// Returns the spans that are neither written nor collected, for the directory's file. Returns
+    /// `None` if they belong in the log's own file. The first ones do, because recovery takes a
+    /// folder without that file for one of an earlier release.
+    pub(super) fn collect(&mut self) -> Option<&[Span]> {
+        let has_file = self.written > 0 || self.before != Span::default();
+        if !has_file || self.unwritten() >= OWN_WRITE_COUNT {
+            return None;
+        }
+        let from = self.collected.max(self.written);
+        self.collected = self.recent.len();
+        self.sealed = self.recent.len();
+        Some(&self.recent[from..])
     }
 
     fn push(&mut self, span: Span) {
@@ -176,6 +227,7 @@ impl Memory {
             .unwrap_or(self.before);
         self.written -= count;
         self.sealed -= count;
+        self.collected = self.collected.saturating_sub(count);
         self.recent.shrink_to(2 * self.recent.len());
     }
 
@@ -207,9 +259,9 @@ impl Files {
 }
 
 impl Timeline {
-    pub(in crate::log) fn new(disk: Arc<dyn Disk>, dir: &str) -> Timeline {
+    pub(in crate::log) fn new(disk: Arc<dyn Disk>, dir: &Arc<str>) -> Timeline {
         let files = Files {
-            dir: Arc::from(dir),
+            dir: Arc::clone(dir),
             ..Files::default()
         };
         Timeline {
@@ -221,6 +273,19 @@ impl Timeline {
 
     pub(in crate::log) fn renamed(&self, dir: &str) {
         self.files.lock().dir = Arc::from(dir);
+    }
+
+    /// Whether the log still exists, and has that folder.
+    pub(in crate::log) fn is_in(&self, dir: &str) -> bool {
+        let has_folder = *self.files.lock().dir == *dir;
+        has_folder && self.check_not_dropped().is_ok()
+    }
+
+    /// Returns the log's folder, unless the times below `end` are synced or the log was dropped.
+    pub(super) fn folder_if_unsynced(&self, end: Offset) -> Option<Arc<str>> {
+        let files = self.files.lock();
+        let is_unsynced = files.synced_to < end && self.check_not_dropped().is_ok();
+        is_unsynced.then(|| Arc::clone(&files.dir))
     }
 
     pub(in crate::log) fn release(&self) {
@@ -289,6 +354,13 @@ impl Timeline {
     pub(in crate::log) fn truncate(&self, end: Offset) -> Result<(), LogError> {
         self.with_files(|files| {
             let memory = self.memory.lock();
+            let has_collected = memory.collected > memory.written;
+            drop(memory);
+            if has_collected {
+                // An entry in the directory's file is void if its last leader epoch is truncated.
+                let _ = self.write_files(files, false);
+            }
+            let memory = self.memory.lock();
             let unwritten = memory.recent[memory.written..].to_vec();
             drop(memory);
             if files.len_bytes > 0 || !unwritten.is_empty() {
@@ -322,6 +394,7 @@ impl Timeline {
             }
         }
         files.truncations += 1;
+        files.synced_to = files.synced_to.min(end);
         let mut kept = Memory {
             before,
             ..Memory::default()
@@ -344,6 +417,7 @@ impl Timeline {
         memory.recent = Vec::new();
         memory.written = 0;
         memory.sealed = 0;
+        memory.collected = 0;
         memory.marker_skew_ms = memory.marker_skew_ms.max(skew_ms);
         Ok(())
     }
@@ -364,31 +438,61 @@ impl Timeline {
         self.with_files(|files| self.write_files(files, true))
     }
 
+    /// Like [`Timeline::write`], but only for the window.
+    pub fn write_bounds(&self) -> Result<(), LogError> {
+        self.with_files(|files| self.write_window(files, false))
+    }
+
+    /// Writes new data, and returns what the caller must sync.
+    pub(in crate::log) fn write_for_sync(self: &Arc<Self>) -> Result<UnsyncedTimes, LogError> {
+        self.with_files(|files| {
+            self.write_window(files, false)?;
+            let end = self.memory.lock().last().end;
+            let mut unsynced = Vec::from_iter(self.write_times(files, true)?);
+            if files.deletion_unsynced {
+                unsynced.push(open_or_create(&*self.disk, &files.path(AFTER_DELETION))?);
+            }
+            Ok(UnsyncedTimes {
+                timeline: Arc::clone(self),
+                files: unsynced,
+                writes: files.writes,
+                truncations: files.truncations,
+                end,
+            })
+        })
+    }
+
     fn write_files(&self, files: &mut Files, syncs: bool) -> io::Result<()> {
         // Write the window files first, because an append times file implies that they were
         // maintained.
         self.write_window(files, syncs)?;
+        if let Some(file) = self.write_times(files, syncs)?.filter(|_| syncs) {
+            file.sync_data()?;
+            files.times_unsynced = false;
+        }
+        Ok(())
+    }
+
+    /// Writes the new append times. Returns the file if there were any, or if it `syncs` and has
+    /// unsynced ones.
+    fn write_times(&self, files: &mut Files, syncs: bool) -> io::Result<Option<Arc<dyn DiskFile>>> {
         let mut memory = self.memory.lock();
         memory.sealed = memory.recent.len();
         let spans = memory.recent[memory.written..].to_vec();
         let skew_ms = memory.marker_skew_ms;
         drop(memory);
         if spans.is_empty() && !(syncs && files.times_unsynced) {
-            return Ok(());
+            return Ok(None);
         }
         let mut file = self.open(files)?;
         file.append(skew_ms, &spans)?;
         files.len_bytes = file.len_bytes;
+        files.writes += 1;
         files.times_unsynced = true;
         let mut memory = self.memory.lock();
         memory.written += spans.len();
         memory.forget_written(spans.len().min(KEPT_MAX));
-        drop(memory);
-        if syncs {
-            file.file.sync_data()?;
-            files.times_unsynced = false;
-        }
-        Ok(())
+        Ok(Some(file.file))
     }
 
     /// Returns the last span that satisfies `is_before`, and some of the following spans (at least

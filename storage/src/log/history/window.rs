@@ -142,6 +142,7 @@ impl Timeline {
             if syncs {
                 file.sync_data()?;
             }
+            files.writes += 1;
             files.deletion = deletion;
             files.deletion_unsynced = !syncs;
             files.earlier = earlier.unwrap_or_else(|| std::mem::take(&mut files.earlier));

@@ -657,6 +657,7 @@ fn config(seed: u64) -> Config {
         ("log.dirs", "simulated"),
         ("auto.create.topics.enable", "false"),
         ("ottla.journal.bytes", crate::node::journal_bytes(seed)),
+        ("log.flush.offset.checkpoint.interval.ms", "11000"),
         ("offsets.topic.num.partitions", "2"),
         ("group.initial.rebalance.delay.ms", "0"),
         ("group.consumer.min.heartbeat.interval.ms", "500"),
