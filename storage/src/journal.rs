@@ -191,10 +191,9 @@ impl Journal {
     /// Makes the appends durable with one write and one sync. An error is a failed sync.
     pub(crate) fn commit(&self, appends: &[&Append]) -> io::Result<Committed> {
         let mut writer = self.writer.lock();
-        let needs_file = self.is_full(&writer) && writer.sealed.is_some();
-        // A running `syncfs` may take as long as other writers make it, so no commit waits for one.
-        // The logs sync their own segments in the meantime.
-        if needs_file && !writer.recycling_failed && !self.recycling.is_locked() {
+        // A running `syncfs` may take as long as other writers make it, so the caller decides
+        // whether to wait for one. Otherwise the logs sync their own segments in the meantime.
+        if self.needs_file(&writer) && !self.recycling.is_locked() {
             // Recycle now: one sync of all segments is faster than a separate sync for each.
             drop(writer);
             let _ = self.recycle();
@@ -236,6 +235,15 @@ impl Journal {
             }
         }
         Ok(committed)
+    }
+
+    /// If both files are full, blocks until one is recycled, so that the next commit has room. If
+    /// that fails, the commit accepts no append.
+    pub fn wait_for_room(&self) {
+        let needs_file = self.needs_file(&self.writer.lock());
+        if needs_file {
+            let _ = self.recycle();
+        }
     }
 
     /// Whether a replay would write to the folder.
@@ -366,6 +374,11 @@ impl Journal {
         active.is_some_and(|active| active.file.used_bytes() > self.file_bytes(writer))
     }
 
+    /// Whether both files are full, and recycling one is expected to succeed.
+    fn needs_file(&self, writer: &Writer) -> bool {
+        self.is_full(writer) && writer.sealed.is_some() && !writer.recycling_failed
+    }
+
     fn identity(&self, sequence: u64) -> Identity {
         let run = Identity::sequence_before(self.run.load(Ordering::Relaxed));
         Identity {
@@ -448,13 +461,38 @@ mod tests {
     use super::*;
     use crate::disk::MemoryDisk;
 
-    #[test]
-    fn a_commit_that_finds_both_files_full_does_not_wait_for_a_running_recycling() {
+    fn with_both_files_full() -> Journal {
         let journal = Journal::new(Arc::new(MemoryDisk::new()));
         journal.set_size_bytes(1);
         journal.activate(&mut journal.writer.lock()).unwrap();
         assert!(journal.seal());
         journal.activate(&mut journal.writer.lock()).unwrap();
+        journal
+    }
+
+    #[test]
+    fn a_wait_for_room_frees_a_file_and_blocks_only_if_both_are_full() {
+        let journal = with_both_files_full();
+        journal.set_size_bytes(1 << 20);
+        journal.writer.lock().disk_bytes = 1 << 30;
+        let running = journal.recycling.lock();
+        journal.wait_for_room();
+        journal.set_size_bytes(1);
+        let sealed = std::thread::scope(|scope| {
+            let commit = scope.spawn(|| {
+                journal.wait_for_room();
+                let _next = journal.recycling.lock();
+                journal.commit(&[]).unwrap().sealed
+            });
+            drop(running);
+            commit.join().unwrap()
+        });
+        assert!(sealed, "the commit has moved on to the free file");
+    }
+
+    #[test]
+    fn a_commit_that_finds_both_files_full_does_not_wait_for_a_running_recycling() {
+        let journal = with_both_files_full();
         let running = journal.recycling.lock();
         assert!(!journal.commit(&[]).unwrap().sealed);
         drop(running);

@@ -26,6 +26,10 @@ const FEW: usize = 4;
 pub(super) const SMALL_BYTES_MAX: u32 = 16 << 10;
 /// While many partitions are busy, the journal takes flushes that are this many times larger.
 const FACTOR_OF_MANY: u32 = 16;
+/// While both files of the journal are full, small flushes sync their own segments only if each
+/// thread then has at most this many to run. A longer queue is slower than the one `syncfs` that
+/// frees a file, and competes with it for the disk.
+const OWN_SYNCS_PER_THREAD_MAX: usize = 16;
 
 /// A partition that asks for a commit.
 pub(super) struct DueFlush {
@@ -203,9 +207,23 @@ impl FlushQueue {
         Some(Commit { dir, begun, rest })
     }
 
+    /// Whether the commit should wait for a full journal instead of passing its flushes on. Larger
+    /// flushes do not count, because they run side by side and their data is then written once.
+    pub(super) fn waits_for_room(&self, commit: &Commit) -> bool {
+        let is_small = |flush: &Flush| flush.journal_bytes() <= u64::from(SMALL_BYTES_MAX);
+        let small = commit.begun.iter().filter(|(_, flush)| is_small(flush));
+        let small = small.count();
+        let line = &self.lines[self.line_of(&commit.dir)];
+        let queued = line.queue.lock().waiting(Lane::General);
+        small > 0 && small + queued > OWN_SYNCS_PER_THREAD_MAX * self.threads
+    }
+
     /// Writes and syncs the journal, and queues the next commit if partitions are waiting. `awake`
     /// is as in [`DirQueue::push`].
     pub(super) fn finish_commit(&self, commit: Commit, awake: Option<Lane>) {
+        if self.waits_for_room(&commit) {
+            commit.dir.journal.wait_for_room();
+        }
         let Commit {
             dir,
             begun,

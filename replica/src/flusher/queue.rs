@@ -94,9 +94,14 @@ impl Queue {
         !self.checkpoints.is_empty()
     }
 
+    /// Returns the number of the lane's waiting jobs, without checkpoints.
+    pub(super) fn waiting(&self, lane: Lane) -> usize {
+        self.lanes[lane as usize].len()
+    }
+
     pub(super) fn large_flushes(&self) -> Demand {
         Demand {
-            waiting: self.lanes[Lane::Large as usize].len(),
+            waiting: self.waiting(Lane::Large),
             running: self.running[Lane::Large as usize],
         }
     }

@@ -133,6 +133,35 @@ fn a_small_write_waits_for_two_commits_behind_a_backlog_in_the_journal() {
 }
 
 #[test]
+fn only_a_long_queue_of_small_syncs_makes_a_commit_wait_for_a_full_journal() {
+    let cases = [
+        (8, SMALL, 0, false),
+        (64, SMALL, 0, true),
+        (1, SMALL, 16, true),
+        (64, 20_000, 16, false),
+    ];
+    for (partitions, bytes, queued, waits) in cases {
+        let test = broker(&[("ottla.io.threads", "1")]);
+        test.settle();
+        let flush = &test.replicas.flush;
+        let request = Submission::begin();
+        (0..partitions).for_each(|index| write(&test, "bulk", index, bytes));
+        drop(request);
+        let Some(Job::Commit(dir)) = flush.take() else {
+            panic!("the request starts a commit");
+        };
+        for _ in 0..queued {
+            let work = Box::new(|| {});
+            flush.push(Job::Call { place: None, work });
+        }
+        let commit = flush.begin_commit(dir).unwrap();
+        assert_eq!(flush.waits_for_room(&commit), waits, "{partitions} {bytes}");
+        flush.finish_commit(commit, None);
+        assert_eq!(committed(&test, "bulk", 64), i64::from(partitions));
+    }
+}
+
+#[test]
 fn a_lone_write_wakes_only_the_thread_that_syncs_it() {
     let test = broker(&[]);
     let line = &test.replicas.flush.lines[0];
