@@ -89,8 +89,13 @@ impl FlushQueue {
         for (done, (partition, flush)) in (1..).zip(begun) {
             let due = self.sync(&partition, flush);
             self.lines[line].own_syncs.fetch_sub(1, Ordering::Relaxed);
-            let returns = done == count && self.line_of(&partition.log_dir()) == line;
-            self.after_sync(&partition, due, returns.then_some(lane));
+            self.after_sync(&partition, due, (done == count).then_some(lane));
+            // The partition may have moved before its next flush was queued, to a directory that
+            // this thread does not poll. So this check must come afterwards.
+            let current = self.line_of(&partition.log_dir());
+            if current != line {
+                self.lines[current].notifier(lane).notify();
+            }
         }
     }
 }
