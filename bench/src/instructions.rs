@@ -45,8 +45,8 @@ const PATHS: &[HotPath] = &[
     ("heartbeat", 1, "memory", |topic| topic.heartbeat(1)),
 ];
 
-/// The path that needs a cluster. The counted broker leads half of the topic's partitions.
-pub const REPLICATED: &str = "a produce and its follower's fetch beside 99 idle partitions";
+/// The path that needs a cluster. The counted broker leads all of the topic's partitions.
+pub const REPLICATED: &str = "a produce and its follower's fetch beside 199 idle partitions";
 const REPLICATED_PARTITIONS: i32 = 200;
 
 const COUNTERS: [fn(&Counts) -> f64; 3] = [|c| c.instructions, |c| c.atomics, |c| c.allocations];
@@ -70,8 +70,8 @@ pub fn count(places: &Places) -> Result<Vec<(&'static str, [f64; 3])>> {
 /// Counts a leader whose follower is a real broker. Timing can also save work here, because one
 /// fetch may carry both a batch and the previous high watermark, so the median round is used.
 fn count_replicated(places: &Places) -> Result<[f64; 3]> {
-    let (leader, _follower) = Counted::start_with_other(places, Scope::RequestCore)?;
-    let mut step = Topic::produce_replicated(&leader.peer, REPLICATED_PARTITIONS)?;
+    let (leader, follower) = Counted::start_with_other(places, Scope::RequestCore)?;
+    let mut step = Topic::produce_replicated(&leader.peer, &follower, REPLICATED_PARTITIONS)?;
     let rounds = leader.rounds(&mut step, ROUNDS, STEPS)?;
     Ok(COUNTERS.map(|column| {
         let mut counts: Vec<f64> = rounds.iter().map(column).collect();

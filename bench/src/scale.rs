@@ -63,29 +63,27 @@ fn start(places: &Places, threads: usize) -> Result<Peer> {
     Peer::start_with(Kind::Ottla, places, &settings)
 }
 
-/// Starts a cluster of two brokers, with one network thread each.
+/// Starts a cluster of brokers 1 and 2, with one network thread each. The first may be very slow:
+/// it has no vote, so no election waits for it, and no timeout changes a leader or an ISR.
 fn start_pair(first: &Places, second: &Places) -> Result<(Peer, Peer)> {
-    let controllers = [free_port()?, free_port()?];
-    let start = |index: usize, places: &Places| -> Result<Peer> {
-        let [one, two] = controllers;
+    let controller = format!("127.0.0.1:{}", free_port()?);
+    let start = |places: &Places, id: i32, roles: &str, more_listeners: &str| -> Result<Peer> {
         let port = free_port()?;
-        let own = controllers[index];
         let settings = vec![
-            format!("node.id={}", index + 1),
-            format!("listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{own}"),
+            format!("node.id={id}"),
+            format!("process.roles={roles}"),
+            format!("listeners=PLAINTEXT://127.0.0.1:{port}{more_listeners}"),
             "controller.listener.names=CONTROLLER".to_owned(),
-            format!("controller.quorum.voters=1@127.0.0.1:{one},2@127.0.0.1:{two}"),
-            // A broker under callgrind must not be fenced for being slow.
-            "broker.session.timeout.ms=60000".to_owned(),
+            format!("controller.quorum.voters=2@{controller}"),
+            "broker.session.timeout.ms=600000".to_owned(),
+            "replica.lag.time.max.ms=600000".to_owned(),
             "ottla.worker.threads=1".to_owned(),
         ];
         Peer::start_at(Kind::Ottla, places, port, free_port()?, settings)
     };
-    // Neither broker is ready before the other one runs.
-    std::thread::scope(|scope| {
-        let other = scope.spawn(|| start(1, second));
-        Ok((start(0, first)?, crate::joined(other)?))
-    })
+    let listener = format!(",CONTROLLER://{controller}");
+    let voter = start(second, 2, "broker,controller", &listener)?;
+    Ok((start(first, 1, "broker", "")?, voter))
 }
 
 /// Runs a tool and returns its output if it succeeds.

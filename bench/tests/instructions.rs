@@ -13,9 +13,9 @@ use std::{env, fs};
 const TOLERANCE: [f64; 3] = [0.05; 3];
 /// A sync may finish before its request starts to wait for it, which saves the cost of waiting.
 const TOLERANCE_SYNCED: [f64; 3] = [0.1, 0.25, 0.25];
-/// The number of fetches for a batch depends on timing. A visit to each idle partition would cost
-/// several times the whole count.
-const TOLERANCE_REPLICATED: [f64; 3] = [0.4; 3];
+/// Timing decides how many requests a follower sends for a batch, so this path fails only above a
+/// multiple of its record. A visit to each idle partition costs many times the whole count.
+const REPLICATED_FACTOR_MAX: f64 = 3.0;
 const UPDATE: &str = "UPDATE=1 scripts/test -- instructions::";
 
 fn places() -> Places {
@@ -36,11 +36,11 @@ fn differences(recorded: &str, counted: &[(&str, [f64; 3])]) -> Vec<String> {
         let mut cells = row.unwrap_or_default().split('\t');
         let shares = match path.ends_with("synced") {
             true => TOLERANCE_SYNCED,
-            false if *path == REPLICATED => TOLERANCE_REPLICATED,
             false => TOLERANCE,
         };
         for ((column, now), share) in COLUMNS.iter().zip(counts).zip(shares) {
             match cells.next().and_then(|cell| cell.parse::<f64>().ok()) {
+                Some(was) if *path == REPLICATED && *now <= was * REPLICATED_FACTOR_MAX => {}
                 Some(was) if (now - was).abs() <= (was * share).max(1.0) => {}
                 Some(was) => found.push(format!("{path}: {now:.1} {column}, recorded {was}")),
                 None => found.push(format!("{path}: no record of {column}")),
@@ -100,4 +100,13 @@ fn a_loss_a_gain_and_a_path_without_a_record_are_told() {
     );
     assert_eq!(told("a", [940.0, 12.0, 6.0]).len(), 3);
     assert_eq!(told("b", [1000.0, 10.0, 4.0]).len(), 3);
+}
+
+#[test]
+fn the_replicated_path_fails_for_a_scan_but_not_for_more_or_fewer_fetches() {
+    let recorded = format!("{REPLICATED}\t1000\t10\t4\n");
+    let told = |counts| differences(&recorded, &[(REPLICATED, counts)]).len();
+    assert_eq!(told([400.0, 4.0, 2.0]), 0);
+    assert_eq!(told([2500.0, 25.0, 10.0]), 0);
+    assert_eq!(told([4000.0, 40.0, 4.0]), 2);
 }

@@ -3,6 +3,9 @@
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_protocol::batch::BatchBuilder;
+use ottla_protocol::messages::create_topics_request::{
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
+};
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use ottla_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -11,9 +14,9 @@ use ottla_protocol::messages::offset_commit_request::{
 };
 use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::messages::{
-    FetchRequest, FetchResponse, GroupId, HeartbeatRequest, InitProducerIdRequest,
-    JoinGroupRequest, MetadataRequest, OffsetCommitRequest, OffsetCommitResponse, ProduceRequest,
-    ProduceResponse, SyncGroupRequest, TopicName,
+    BrokerId, CreateTopicsRequest, FetchRequest, FetchResponse, GroupId, HeartbeatRequest,
+    InitProducerIdRequest, JoinGroupRequest, MetadataRequest, OffsetCommitRequest,
+    OffsetCommitResponse, ProduceRequest, ProduceResponse, SyncGroupRequest, TopicName,
 };
 use ottla_protocol::types::ProducerId;
 use std::ops::Range;
@@ -59,30 +62,48 @@ impl<'a> Topic<'a> {
         })
     }
 
-    /// Creates a topic of class `memory` on both brokers of a cluster, and produces to one of the
-    /// partitions that `peer` leads. A response waits until the other broker has the batch.
-    pub(crate) fn produce_replicated(peer: &'a Peer, partitions: i32) -> Result<Step> {
+    /// Creates a topic of class `memory` whose partitions `peer` (broker 1) leads and `follower`
+    /// (broker 2) follows, and produces to the last one. A response waits for the follower.
+    pub(crate) fn produce_replicated(
+        peer: &'a Peer,
+        follower: &Peer,
+        partitions: i32,
+    ) -> Result<Step> {
         const NAME: &str = "replicated";
-        let configs = [("ottla.durability".to_owned(), "memory".to_owned())];
-        let names = [NAME.to_owned()];
-        let mut client = peer.client()?;
-        with_retries(|| {
-            let refused = client.create_replicated(&names, partitions, 2, &configs)?;
-            let exists = refused.is_empty() || client.leaders(NAME, 2).is_ok();
-            ensure!(exists, "create {}", refused.join(", "));
-            Ok(())
-        })?;
-        let leaders = with_retries(|| client.leaders(NAME, 2))?;
-        let led = leaders.get(&peer.bootstrap).and_then(|led| led.last());
-        let partition = *led.context("the broker leads no partition")?;
-        // A broker may know that it is the leader a moment before it acts as one.
-        with_retries(|| client.end_offset(NAME, partition))?;
         let topic = Topic {
             peer,
             name: TopicName(text(NAME)),
             partitions,
         };
-        topic.produce(partition..partition + 1, SMALL)
+        let mut line = Line::to(follower)?;
+        with_retries(|| {
+            let known = line.call(METADATA, &MetadataRequest::default())?;
+            ensure!(known.brokers.len() == 2, "a broker is fenced");
+            Ok(())
+        })?;
+        let replicas = vec![BrokerId(1), BrokerId(2)];
+        let first = CreatableReplicaAssignment::default().with_broker_ids(replicas);
+        let assignments = (0..partitions).map(|index| first.clone().with_partition_index(index));
+        let class = CreatableTopicConfig::default()
+            .with_name(text("ottla.durability"))
+            .with_value(Some(text("memory")));
+        let wanted = CreatableTopic::default()
+            .with_name(topic.name.clone())
+            .with_num_partitions(-1)
+            .with_replication_factor(-1)
+            .with_assignments(assignments.collect())
+            .with_configs(vec![class]);
+        let request = CreateTopicsRequest::default()
+            .with_topics(vec![wanted])
+            .with_timeout_ms(100_000);
+        let created = line.call(4, &request)?;
+        let created = created.topics.first().context("an empty answer")?;
+        check("create", created.error_code)?;
+        let mut client = peer.client()?;
+        with_retries(|| client.leaders(NAME, 2))?;
+        // A broker may know that it is the leader a moment before it acts as one.
+        with_retries(|| client.end_offset(NAME, partitions - 1))?;
+        topic.produce(partitions - 1..partitions, SMALL)
     }
 
     /// Sends one batch from each client concurrently. Client i uses partition i modulo the
