@@ -7,7 +7,9 @@
 //!
 //! The keys of the current millisecond are in one hash table of atomics, so an append takes no
 //! lock. A slot of an earlier millisecond counts as free, and the table is never cleared. If two
-//! keys cannot be told apart, or the table is full, an append waits although it need not.
+//! keys cannot be told apart, or the table is full, an append waits although it need not. An append
+//! that meets a slot of a later millisecond reads the clock again, because its key may have been
+//! in that slot.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -34,9 +36,26 @@ const LATE_MAX_MS: u64 = 1_000;
 pub struct KeyOrder(OnceLock<Box<[AtomicU64]>>);
 
 impl KeyOrder {
-    /// Returns the append time for a batch that arrived at `now_ms`. May block for up to a
-    /// millisecond.
-    pub(crate) fn time_ms(
+    /// Returns the append time for batches that arrived at `now_ms` and are appended together. May
+    /// block for a millisecond.
+    pub(crate) fn run_time_ms(
+        &self,
+        topic: TopicId,
+        partition: i32,
+        batches: &[RecordBatch],
+        clock: &dyn Clock,
+        now_ms: i64,
+    ) -> i64 {
+        let ordered = |time_ms, batch| self.time_ms(topic, partition, batch, clock, time_ms);
+        let time_ms = batches.iter().fold(now_ms, ordered);
+        if time_ms == now_ms || batches.len() == 1 {
+            return time_ms;
+        }
+        // The batches before the one that waited get the later time too.
+        batches.iter().fold(time_ms, ordered)
+    }
+
+    fn time_ms(
         &self,
         topic: TopicId,
         partition: i32,
@@ -70,7 +89,7 @@ impl KeyOrder {
     }
 
     /// Notes that `key` goes to `partition` at `time_ms`. Returns false if it went to a higher
-    /// partition in that millisecond, or the table has no room for it.
+    /// partition in that millisecond or may have, or the table has no room for it.
     fn note(&self, key: u64, partition: i32, time_ms: i64) -> bool {
         let unused = || (0..SLOTS).map(|_| AtomicU64::new(0)).collect();
         let slots = self.0.get_or_init(unused);
@@ -86,6 +105,7 @@ impl KeyOrder {
             match slot.fetch_update(Ordering::AcqRel, Ordering::Acquire, update) {
                 Ok(_) => return true,
                 Err(old) if is_same_key(old) => return old == entry,
+                Err(old) if old >> TIME_SHIFT != time >> TIME_SHIFT => return false,
                 Err(_) => {}
             }
         }
@@ -151,6 +171,37 @@ mod tests {
         assert_eq!(time_ms("a", 1, 1), 7);
         assert_eq!(time_ms("a", 500, 0), 7);
         assert_eq!(time_ms("b", 1, 0), 8);
+    }
+
+    fn hashed(hash: u64) -> RecordBatch {
+        let mut batch = BatchBuilder::new();
+        batch.append(0, Some(b"any"), None, &[]);
+        let mut batch = batch.build().unwrap();
+        batch.set_key_hashes(vec![hash]);
+        batch
+    }
+
+    #[test]
+    fn a_late_append_is_ordered_although_another_key_has_taken_the_slot() {
+        let order = KeyOrder::default();
+        let time_ms = |hash, partition, now_ms| {
+            order.time_ms(TopicId::ZERO, partition, &hashed(hash), &Skipping, now_ms)
+        };
+        assert_eq!(time_ms(1 << 20, 1, 7), 7);
+        assert_eq!(time_ms(2 << 20, 0, 8), 8);
+        assert_eq!(time_ms(1 << 20, 0, 7), 8);
+    }
+
+    #[test]
+    fn all_keys_of_a_run_are_noted_at_the_time_of_the_run() {
+        let order = KeyOrder::default();
+        let time_ms = |hashes: &[u64], partition, now_ms| {
+            let batches: Vec<_> = hashes.iter().copied().map(hashed).collect();
+            order.run_time_ms(TopicId::ZERO, partition, &batches, &Skipping, now_ms)
+        };
+        assert_eq!(time_ms(&[500], 2, 7), 7);
+        assert_eq!(time_ms(&[1, 500], 1, 7), 8);
+        assert_eq!(time_ms(&[1], 0, 8), 9);
     }
 
     #[test]

@@ -173,16 +173,16 @@ impl Partition {
         })
     }
 
-    /// Returns the append time for a client's batch. In a topic that is used for state, the time is
-    /// ordered by key.
-    pub(super) fn ordered_ms(&self, batch: &RecordBatch, now_ms: i64) -> i64 {
+    /// Returns the append time for a client's batches. In a topic that is used for state, the time
+    /// is ordered by key.
+    pub(super) fn ordered_ms(&self, batches: &[RecordBatch], now_ms: i64) -> i64 {
         if !self.orders_keys.load(Ordering::Relaxed) {
             return now_ms;
         }
         let PartitionContext {
             key_order, clock, ..
         } = &*self.context;
-        key_order.time_ms(self.topic_id, self.index, batch, &**clock, now_ms)
+        key_order.run_time_ms(self.topic_id, self.index, batches, &**clock, now_ms)
     }
 
     /// Returns the leader epoch of the record before `start`, if that is still the log start offset

@@ -219,7 +219,7 @@ impl Partition {
     ) -> Result<Appended, PartitionError> {
         let header = *batch.header();
         let times = if origin.is_client() {
-            let now_ms = self.ordered_ms(&batch, times.now_ms);
+            let now_ms = self.ordered_ms(std::slice::from_ref(&batch), times.now_ms);
             Times { now_ms, ..times }
         } else {
             times
@@ -270,8 +270,7 @@ impl Partition {
         waits: &mut [LazyWait<'_>],
     ) -> Vec<Result<Appended, PartitionError>> {
         let origin = Origin::Client;
-        let ordered_ms = |now_ms, batch| self.ordered_ms(batch, now_ms);
-        let now_ms = batches.iter().fold(times.now_ms, ordered_ms);
+        let now_ms = self.ordered_ms(&batches, times.now_ms);
         let times = Times { now_ms, ..times };
         let headers: Vec<_> = batches.iter().map(|batch| *batch.header()).collect();
         let appended = self.with_lock_timeout(|inner, effects| {
