@@ -274,10 +274,6 @@ impl FileRange {
         self.position..self.position + u64::from(self.len_bytes)
     }
 
-    pub fn is_resident(&self) -> bool {
-        self.file.is_resident(self.range())
-    }
-
     /// Returns a copy of the range's bytes. Fails with `UnexpectedEof` if the file was truncated.
     pub fn read(&self) -> io::Result<Bytes> {
         read_exact_at(&*self.file, self.range())

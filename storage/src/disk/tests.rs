@@ -223,7 +223,7 @@ fn views_outlive_truncation_and_removal(disk: &dyn Disk) {
 fn ranges_outlive_removal(disk: &dyn Disk) {
     let file = put(disk, "a", b"0123456789");
     let range = FileRange::new(&file, 2, 5).unwrap();
-    assert!(range.is_resident());
+    assert!(range.file.is_resident(range.range()));
     disk.remove("a").unwrap();
     let _others: Vec<_> = (0..10)
         .map(|i| put(disk, &format!("other{i}"), b"x"))
