@@ -300,6 +300,12 @@ impl Connection {
                 return;
             }
         };
+        // A follower's reports must not pile up behind its parked fetches.
+        let key = ApiKey::Fetch as i16;
+        if matches!(answer, Pending::Silent) && api.is_some_and(|api| api.key == key) {
+            self.broker.metrics.request(key, Duration::ZERO);
+            return;
+        }
         self.in_flight.push(InFlight {
             id,
             api,

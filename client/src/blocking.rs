@@ -191,6 +191,46 @@ impl Client {
             .collect()
     }
 
+    /// Sends requests in one write and waits for none. Each comes with whether it gets a response,
+    /// which [`Client::receive`] returns. The login is not renewed: see [`Client::is_login_due`].
+    pub fn send<'a, R: Request + 'a>(
+        &mut self,
+        version: i16,
+        requests: impl IntoIterator<Item = (&'a R, bool)>,
+    ) -> Result<(), CallError> {
+        let mut frames = Vec::new();
+        for (request, has_response) in requests {
+            let frame = if has_response {
+                self.connection.request(version, request)?
+            } else {
+                self.connection.notice(version, request)?
+            };
+            frames.extend_from_slice(&frame);
+        }
+        Ok(self.stream.write_all(&frames)?)
+    }
+
+    /// Waits for the response to the oldest unanswered request of [`Client::send`].
+    pub fn receive<R: Response>(&mut self, version: i16) -> Result<R, CallError> {
+        self.wait_for(|connection| connection.answer(version))
+    }
+
+    /// Whether the login will soon expire. It cannot be renewed while responses are outstanding.
+    pub fn is_login_due(&self) -> bool {
+        let due = self.session.as_ref().map(|(due, _)| *due);
+        due.is_some_and(|due| due <= ottla_platform::now())
+    }
+
+    /// Returns the socket, to poll it for a response. Check [`Client::has_input`] first.
+    pub fn socket(&self) -> io::Result<&TcpStream> {
+        self.stream.socket()
+    }
+
+    /// Whether a part of the next response has already been read from the socket.
+    pub fn has_input(&self) -> bool {
+        self.connection.has_input() || self.stream.has_input()
+    }
+
     /// Sends a request that gets no response.
     pub fn send_oneway<R: Request>(&mut self, version: i16, request: &R) -> Result<(), CallError> {
         self.keep_session()?;

@@ -107,6 +107,10 @@ impl Connection {
         self.next_correlation_id
     }
 
+    pub(crate) fn has_input(&self) -> bool {
+        !self.input.is_empty()
+    }
+
     /// Returns how many bytes of the current response are missing, or 0 if its length prefix has
     /// not arrived.
     pub(crate) fn missing_bytes(&self) -> usize {

@@ -45,6 +45,11 @@ impl Stream {
         }
     }
 
+    /// Whether bytes were read from the socket that `read` has not returned yet.
+    pub(crate) fn has_input(&self) -> bool {
+        matches!(self, Stream::Tls(tls, socket) if !tls.wants_read() || !socket.buffer().is_empty())
+    }
+
     pub(crate) fn set_read_timeout(&self, timeout: Duration) -> io::Result<()> {
         if let Stream::Simulated(socket) = self {
             socket.set_read_timeout(timeout);

@@ -69,6 +69,8 @@ impl Level {
     pub const FAILBACKS: Level = Level(2);
     /// From this level on, a log directory has files with the newest append times of its logs.
     pub const RECENT_APPEND_TIMES: Level = Level(2);
+    /// From this level on, followers ask their leaders for a replication stream.
+    pub const STREAMS: Level = Level(2);
     /// The highest level that this release supports.
     pub const NEWEST: Level = Level(2);
 

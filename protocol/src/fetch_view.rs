@@ -7,7 +7,8 @@
 use std::ops::Range;
 
 use crate::error::DecodeError;
-use crate::private_tags::{OBJECTIONS_TAG, VERBATIM_TAG};
+use crate::fetch_stream::StreamRequest;
+use crate::private_tags::{OBJECTIONS_TAG, STREAM_TAG, VERBATIM_TAG};
 use crate::request_topics::{RequestTopic, TopicParser, text};
 use crate::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 use crate::wire::Reader;
@@ -76,6 +77,8 @@ pub struct FetchRequest {
     /// Whether the request asks for batches as they are stored, with their append times. See
     /// [`VERBATIM_TAG`].
     pub is_verbatim: bool,
+    /// Set if the request belongs to a replication stream, or asks for one. See [`STREAM_TAG`].
+    pub stream: Option<StreamRequest>,
     topics: Vec<RequestTopic>,
     partitions: Vec<FetchPartition>,
     forgotten: Vec<RequestTopic>,
@@ -115,6 +118,7 @@ impl Default for FetchRequest {
             session_id: 0,
             session_epoch: -1,
             is_verbatim: false,
+            stream: None,
             topics: Vec::new(),
             partitions: Vec::new(),
             forgotten: Vec::new(),
@@ -216,6 +220,10 @@ impl FetchRequest {
                     value.skip_tagged_fields()?;
                 }
                 VERBATIM_TAG => self.is_verbatim = true,
+                STREAM_TAG => {
+                    let len = value.remaining();
+                    self.stream = Some(StreamRequest::decode(value.take(len)?)?);
+                }
                 OBJECTIONS_TAG => {
                     self.objections = start..start + value.remaining();
                     return Ok(());

@@ -8,10 +8,11 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::error::ErrorCode;
+use crate::fetch_stream::StreamPosition;
 use crate::frame::{Body, FRAME_LEN_BYTES, Piece};
 use crate::header::write_response_header;
 use crate::leader_hint::{put_current_leader, put_endpoints_section};
-use crate::private_tags::{APPEND_TIMES_TAG, REMOVALS_TAG};
+use crate::private_tags::{APPEND_TIMES_TAG, REMOVALS_TAG, STREAM_POSITION_TAG};
 use crate::types::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId};
 use crate::wire::{put_array_len, put_no_tags, put_null_array, put_string, put_unsigned_varint};
 
@@ -59,6 +60,8 @@ pub struct FetchPartitionResponse<'a> {
     pub append_metadata: Option<&'a [u8]>,
     /// The encoded information on removed records ([`REMOVALS_TAG`]); from version 12.
     pub removals: Option<&'a [u8]>,
+    /// Set in a replication stream ([`STREAM_POSITION_TAG`]); from version 12.
+    pub stream_position: Option<StreamPosition>,
 }
 
 impl FetchPartitionResponse<'_> {
@@ -76,6 +79,7 @@ impl FetchPartitionResponse<'_> {
             current_leader: None,
             append_metadata: None,
             removals: None,
+            stream_position: None,
         }
     }
 }
@@ -201,7 +205,8 @@ impl<B: Body> FetchWriter<B> {
         let count = u8::from(partition.diverging_epoch.is_some())
             + u8::from(partition.current_leader.is_some())
             + u8::from(partition.append_metadata.is_some())
-            + u8::from(partition.removals.is_some());
+            + u8::from(partition.removals.is_some())
+            + u8::from(partition.stream_position.is_some());
         self.buf.put_u8(count);
         if let Some(diverging) = partition.diverging_epoch {
             put_unsigned_varint(&mut self.buf, 0);
@@ -218,6 +223,9 @@ impl<B: Body> FetchWriter<B> {
         }
         if let Some(removals) = partition.removals {
             self.put_tag(REMOVALS_TAG, removals);
+        }
+        if let Some(position) = partition.stream_position {
+            self.put_tag(STREAM_POSITION_TAG, &position.encode());
         }
     }
 

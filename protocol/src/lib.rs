@@ -19,6 +19,7 @@ pub mod consumer_protocol;
 pub mod continuity;
 pub mod disk_usage;
 pub mod error;
+pub mod fetch_stream;
 pub mod fetch_view;
 pub mod fetch_writer;
 pub mod frame;

@@ -48,6 +48,12 @@ private_tags! {
     OBJECTIONS_TAG: u32 = 10_003 in Fetch, level 0;
     /// In a partition of the response: the expired tombstones and the earlier log start offsets.
     REMOVALS_TAG: i32 = 10_004 in Fetch, level 0;
+    /// In every request of a follower's replication stream: a
+    /// [`StreamRequest`](crate::fetch_stream::StreamRequest).
+    STREAM_TAG: u32 = 10_005 in Fetch, level 2;
+    /// In every partition of a response of a stream, which it thereby confirms: a
+    /// [`StreamPosition`](crate::fetch_stream::StreamPosition).
+    STREAM_POSITION_TAG: i32 = 10_006 in Fetch, level 2;
 
     /// In the request and the response: a query for the lag at committed offsets.
     LAG_TAG: i32 = 10_000 in ListOffsets, level 0;

@@ -1,5 +1,8 @@
-//! An index of the partitions that this broker follows, by leader, so that a replica fetcher need
-//! not scan all partitions.
+//! An index of the partitions that this broker follows, by replica fetcher, with a list of changes
+//! for each, so that a fetcher need not scan its partitions.
+//!
+//! The partitions of one leader are spread over `num.replica.fetchers` fetchers. A partition
+//! belongs to exactly one of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,15 +18,48 @@ use crate::task::Notifier;
 /// Identifies a partition uniquely, even across deleted and recreated topics.
 pub type Key = (TopicId, i32);
 
-type Followed = BTreeMap<BrokerId, BTreeMap<Key, Arc<Partition>>>;
+/// One of the replica fetchers for a leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FetcherId {
+    pub leader: BrokerId,
+    pub index: u32,
+}
 
-/// The followed partitions by leader; see the module documentation.
+/// The partitions of one fetcher.
+#[derive(Default)]
+struct Share {
+    partitions: BTreeMap<Key, Arc<Partition>>,
+    /// The partitions that were added, removed or reassigned since the fetcher last asked.
+    changes: BTreeSet<Key>,
+}
+
+#[derive(Default)]
+struct Index {
+    /// The number of fetchers for each leader; 0 means 1.
+    per_leader: u32,
+    shares: BTreeMap<FetcherId, Share>,
+    /// The fetchers with changes since the last `take_changed`.
+    changed: BTreeSet<FetcherId>,
+}
+
+impl Index {
+    fn add(&mut self, partition: &Arc<Partition>, leader: BrokerId) {
+        let key = partition.key();
+        let number = (key.0.0.as_u128() as u32).wrapping_add(key.1.unsigned_abs());
+        let index = number % self.per_leader.max(1);
+        let id = FetcherId { leader, index };
+        let share = self.shares.entry(id).or_default();
+        share.partitions.insert(key, Arc::clone(partition));
+        share.changes.insert(key);
+        self.changed.insert(id);
+    }
+}
+
+/// The followed partitions by fetcher; see the module documentation.
 #[derive(Default)]
 pub struct Following {
-    by_leader: Mutex<Followed>,
+    index: Mutex<Index>,
     version: AtomicU64,
-    /// The leaders whose fetch requests have become outdated since the last `take_changed`.
-    changed: Mutex<BTreeSet<BrokerId>>,
     notifier: Arc<Notifier>,
     /// The progress of the followed replicas that a move is adding.
     pub moves: Arc<MoveProgress>,
@@ -31,37 +67,41 @@ pub struct Following {
 
 impl Following {
     /// Returns a counter that increases with every change.
-    pub fn version(&self) -> u64 {
+    pub(crate) fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
     }
 
-    /// Sets the broker that the partition is fetched from. `None` stops following.
+    /// Sets the broker that the partition is fetched from. `None` stops following. It counts as a
+    /// change even if the leader is the same, because the leader epoch may differ.
     pub(crate) fn set(&self, partition: &Arc<Partition>, leader: Option<BrokerId>) {
         let key = partition.key();
-        let mut by_leader = self.by_leader.lock();
-        let known = leader.and_then(|leader| by_leader.get(&leader)?.get(&key));
-        // Signal a change even if the leader is the same, because the leader epoch may differ.
-        let stays = known.is_some_and(|known| Arc::ptr_eq(known, partition));
-        if !stays {
-            by_leader.retain(|_, partitions| {
-                partitions.remove(&key);
-                !partitions.is_empty()
-            });
-            if let Some(leader) = leader {
-                let of_leader = by_leader.entry(leader).or_default();
-                of_leader.insert(key, Arc::clone(partition));
+        let index = &mut *self.index.lock();
+        for (id, share) in &mut index.shares {
+            if share.partitions.remove(&key).is_some() {
+                share.changes.insert(key);
+                index.changed.insert(*id);
             }
         }
-        drop(by_leader);
         if let Some(leader) = leader {
-            self.changed.lock().insert(leader);
+            index.add(partition, leader);
         }
-        if leader.is_some() || !stays {
-            self.version.fetch_add(1, Ordering::AcqRel);
+        self.version.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// Spreads each leader's partitions over that many fetchers. No fetcher may be running, because
+    /// two of them must never copy one partition in the same leader epoch.
+    pub fn spread_over(&self, per_leader: u32) {
+        let index = &mut *self.index.lock();
+        index.per_leader = per_leader;
+        index.changed.clear();
+        for (id, share) in std::mem::take(&mut index.shares) {
+            for partition in share.partitions.values() {
+                index.add(partition, id.leader);
+            }
         }
     }
 
-    /// Returns the notifier that is notified when [`Following::take_changed`] has a new leader to
+    /// Returns the notifier that is notified when [`Following::take_changed`] has a fetcher to
     /// return.
     pub fn notifier(&self) -> Arc<Notifier> {
         Arc::clone(&self.notifier)
@@ -70,27 +110,38 @@ impl Following {
     /// Wakes the fetchers if anything changed. Call it after a metadata change has been applied in
     /// full.
     pub(crate) fn tell(&self) {
-        let has_changes = !self.changed.lock().is_empty();
+        let has_changes = !self.index.lock().changed.is_empty();
         if has_changes {
             self.notifier.notify();
         }
     }
 
-    /// Takes the leaders whose current fetch requests do not yet cover all their partitions.
-    pub fn take_changed(&self) -> BTreeSet<BrokerId> {
-        std::mem::take(&mut *self.changed.lock())
+    /// Takes the fetchers that must be started or woken.
+    pub fn take_changed(&self) -> BTreeSet<FetcherId> {
+        std::mem::take(&mut self.index.lock().changed)
     }
 
-    /// Puts back a leader that was taken but could not be sent a request.
-    pub fn changed_again(&self, leader: BrokerId) {
-        self.changed.lock().insert(leader);
+    /// Puts back a fetcher that was taken but could not be started.
+    pub fn changed_again(&self, id: FetcherId) {
+        self.index.lock().changed.insert(id);
     }
 
-    pub fn of(&self, leader: BrokerId) -> BTreeMap<Key, Arc<Partition>> {
-        self.by_leader
-            .lock()
-            .get(&leader)
-            .cloned()
-            .unwrap_or_default()
+    /// Takes a fetcher's changes: each partition, or `None` if the fetcher no longer copies it. A
+    /// new fetcher asks for `all`.
+    pub(crate) fn take_changes(
+        &self,
+        id: FetcherId,
+        all: bool,
+    ) -> Vec<(Key, Option<Arc<Partition>>)> {
+        let mut index = self.index.lock();
+        let Some(share) = index.shares.get_mut(&id) else {
+            return Vec::new();
+        };
+        let mut changes = std::mem::take(&mut share.changes);
+        if all {
+            changes.extend(share.partitions.keys());
+        }
+        let with_partition = |key: Key| (key, share.partitions.get(&key).cloned());
+        changes.into_iter().map(with_partition).collect()
     }
 }

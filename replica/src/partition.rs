@@ -34,6 +34,7 @@ mod refused;
 mod replica_selection;
 mod retaining;
 pub mod state;
+mod streaming;
 mod tiering;
 mod transactions;
 pub(crate) mod truncating;
@@ -75,12 +76,12 @@ pub(crate) use chores::Chore;
 pub use compacting::PermittedRound;
 pub use divergence::{Divergence, Truncation};
 pub use fetch_clock::FetchClock;
-pub use following::{FollowFrom, LeaderOffsets, Replicated};
+pub use following::{FollowFrom, FollowPositions, LeaderOffsets, Replicated};
 pub use guarded_log::GuardedLog;
 pub use insync::{Assignment, LagLimits};
 pub use moving::{Copied, FutureSample};
 pub use reading::{
-    ColdPart, Follower, Isolation, PartitionRead, ReadFrom, Reading, Warmed, Watermarks,
+    ColdPart, Follower, Isolation, PartitionRead, Progress, ReadFrom, Reading, Warmed, Watermarks,
 };
 pub use retaining::RetentionCheck;
 pub use tiering::{TierView, TieredRead};

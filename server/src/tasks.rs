@@ -84,7 +84,7 @@ pub(crate) const SERVER_TASKS: &[TaskSpec<ServerContext>] = &[
     },
     TaskSpec {
         name: "fetchers",
-        duty: "Runs one replica fetcher thread for each leader that this broker follows.",
+        duty: "Runs the replica fetcher threads for each leader that this broker follows.",
         kind: Kind::Normal,
         build: |it| {
             let broker = &it.core.broker;

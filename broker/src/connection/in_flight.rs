@@ -31,7 +31,7 @@ pub(super) enum Pending {
     },
     /// A Produce request that will be appended together with the requests that follow it.
     Coalesced,
-    /// A Produce request with acks=0, which gets no response.
+    /// A request that gets no response, such as Produce with acks=0.
     Silent,
 }
 

@@ -30,6 +30,7 @@ mod opening;
 mod schedules;
 mod schemas;
 mod sessions;
+mod streams;
 mod timeouts;
 mod wire_rules;
 

@@ -8,6 +8,7 @@
 //! lookup, and does all else under the session's own locks.
 
 mod session;
+mod stream;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,6 +25,8 @@ use ottla_replica::metadata::TopicKey;
 use ottla_replica::partition::{Follower, Isolation, Partition};
 use ottla_replica::purgatory::{FetchWait, ReadyList};
 use session::Session;
+use stream::Turns;
+pub use stream::{Stream, Streamed};
 
 /// The first Fetch version that identifies topics by id.
 const TOPIC_ID_FROM: i16 = 13;
@@ -46,6 +49,8 @@ pub struct Target {
     /// The local partition, cached for the lifetime of the session. It is looked up again if it has
     /// been closed.
     pub hosted: Option<Arc<Partition>>,
+    /// Set in a replication stream, where `offset` is ahead of what the follower has stored.
+    pub streamed: Option<Streamed>,
     /// The number of the session's entry for the partition. Unused without a session.
     slot: u32,
     /// The state last sent to the client, or `None` before the first response.
@@ -189,6 +194,7 @@ struct CacheEntry {
     privileged: bool,
     /// It has a lock of its own, because the holder of the session's lock may wait for a partition.
     usage: Mutex<Usage>,
+    turns: Mutex<Turns>,
 }
 
 impl std::fmt::Debug for CacheEntry {
@@ -285,8 +291,11 @@ impl FetchSessions {
         mut random: impl FnMut() -> i32,
     ) -> Plan {
         let size = asked.targets.len();
+        let mut session = Session::new(uses_topic_ids, asked.reader.clone());
+        session.is_stream = asked.targets.iter().any(|it| it.streamed.is_some());
         let entry = Arc::new(CacheEntry {
-            session: Mutex::new(Session::new(uses_topic_ids, asked.reader.clone())),
+            session: Mutex::new(session),
+            turns: Mutex::default(),
             created: now,
             privileged,
             usage: Mutex::new(Usage {
@@ -334,7 +343,7 @@ impl FetchSessions {
         if session.uses_topic_ids != uses_topic_ids {
             return Err(ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR);
         }
-        if epoch != session.next_epoch {
+        if epoch != session.next_epoch || session.is_stream {
             return Err(ErrorCode::INVALID_FETCH_SESSION_EPOCH);
         }
         session.next_epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
@@ -357,7 +366,10 @@ impl FetchSessions {
 }
 
 impl Plan {
-    fn without_session(targets: Vec<Target>) -> Plan {
+    fn without_session(mut targets: Vec<Target>) -> Plan {
+        for target in &mut targets {
+            target.streamed = None;
+        }
         Plan {
             targets,
             ..Plan::default()
@@ -414,6 +426,7 @@ impl Target {
             current_leader_epoch: LeaderEpoch::NONE,
             last_fetched_epoch: LeaderEpoch::NONE,
             hosted: None,
+            streamed: None,
             slot: 0,
             told: None,
         }

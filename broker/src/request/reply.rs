@@ -20,7 +20,7 @@ pub enum Reply<T> {
     Now(T),
     /// The response is delayed; see [`Parked`].
     Parked(Box<dyn Parked<T>>),
-    /// The client expects no response (acks=0).
+    /// The client expects no response (acks=0, or a report of a replication stream).
     NoReply,
     /// Close the connection instead of responding.
     Close(CloseReason),

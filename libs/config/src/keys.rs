@@ -60,7 +60,6 @@ pub const BROKER_KEYS: &[(&str, &[Key])] = &[
 mod why {
     pub(super) const JAVA: &str = "it configures a Java class, and Ottla does not run in a JVM";
     pub(super) const PEERS: &str = "communication between brokers uses built-in timeouts and sizes";
-    pub(super) const FETCHERS: &str = "a broker uses one replica fetcher connection per leader";
     pub(super) const WINDOWS: &str = "replication throttles use a token bucket instead of windows";
     pub(super) const SHUTDOWN: &str = "a broker always transfers leadership before it stops";
     pub(super) const VOTERS: &str =

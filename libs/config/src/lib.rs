@@ -154,6 +154,8 @@ pub struct Replication {
     pub session_timeout_ms: u64,
     pub leader_rebalance: bool,
     pub leader_check_interval_seconds: u64,
+    /// The number of replica fetchers for each leader: `num.replica.fetchers`, from 1 to 64.
+    pub fetchers: u32,
     pub fetch_max_bytes: u64,
     pub fetch_response_max_bytes: u64,
     pub fetch_wait_max_ms: u64,

@@ -281,6 +281,7 @@ fn our_response(
                 aborted_transactions: aborted.as_deref(),
                 append_metadata: None,
                 removals: None,
+                stream_position: None,
                 preferred_read_replica: BrokerId(partition.replica),
                 diverging_epoch: partition.diverging.map(|(epoch, end)| DivergingEpoch {
                     epoch: LeaderEpoch(epoch),

@@ -28,6 +28,16 @@ pub struct FollowFrom {
     pub log_start_offset: Offset,
 }
 
+/// How far a follower has copied its leader's log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FollowPositions {
+    /// The end of the log.
+    pub received: FollowFrom,
+    /// The position that the follower may acknowledge. In the class `commit` it is the end of the
+    /// flushed records. The other classes do not wait for the disk, on leaders or on followers.
+    pub durable: FollowFrom,
+}
+
 /// The leader's offsets and metadata from a Fetch response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaderOffsets {
@@ -84,21 +94,38 @@ impl Partition {
     /// Returns the next fetch position, or `None` if this replica is the leader or its log is
     /// unavailable.
     pub fn follow_from(&self) -> Option<FollowFrom> {
-        let from = self.with_lock_timeout(|inner, _| {
+        self.follow_positions().map(|positions| positions.received)
+    }
+
+    /// Like [`Partition::follow_from`], but also returns how much of the log is durable.
+    pub fn follow_positions(&self) -> Option<FollowPositions> {
+        let positions = self.with_lock_timeout(|inner, _| {
             let log = inner.log()?;
-            let offset = log.log_end_offset();
-            let epochs = log.leader_epochs();
-            let last = Offset(offset.0 - 1);
-            let has_records = last >= log.log_start_offset();
-            let last_epoch = has_records.then(|| epochs.epoch_of(last)).flatten();
-            Ok((!inner.state.is_led_here()).then(|| FollowFrom {
-                offset,
-                leader_epoch: inner.state.leader_epoch(),
-                last_epoch: last_epoch.unwrap_or(LeaderEpoch::NONE),
-                log_start_offset: log.local_log_start_offset(),
+            let at = |offset: Offset| {
+                let last = Offset(offset.0 - 1);
+                let has_records = last >= log.log_start_offset();
+                let last_epoch = has_records.then(|| log.leader_epochs().epoch_of(last));
+                FollowFrom {
+                    offset,
+                    leader_epoch: inner.state.leader_epoch(),
+                    last_epoch: last_epoch.flatten().unwrap_or(LeaderEpoch::NONE),
+                    log_start_offset: log.local_log_start_offset(),
+                }
+            };
+            let end = log.log_end_offset();
+            let is_durable =
+                inner.state.durability() != Durability::Commit || inner.state.is_flushed(end);
+            let durable = if is_durable {
+                end
+            } else {
+                inner.state.flushed_to()
+            };
+            Ok((!inner.state.is_led_here()).then(|| FollowPositions {
+                received: at(end),
+                durable: at(durable),
             }))
         });
-        from.ok().flatten()
+        positions.ok().flatten()
     }
 
     /// Returns the position to report in a log comparison. Unlike in [`Partition::follow_from`], an

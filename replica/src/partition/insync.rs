@@ -1,10 +1,11 @@
 //! The leader's tracking of its followers: their log end offsets, ISR shrinking and expansion, and
 //! the resulting high watermark.
 //!
-//! With each fetch, a follower reports the offset below which it has all records (in the durability
-//! class `commit`, on disk). The high watermark is the minimum over the *maximal* ISR: the members
-//! in the metadata plus those that are proposed. It does not advance while the ISR is smaller than
-//! `min.insync.replicas`. A partition with a single replica has no followers to wait for.
+//! A follower names the offset below which it has all records (in the durability class `commit`, on
+//! disk) in its fetches, or in the reports of its stream. The high watermark is the minimum over
+//! the *maximal* ISR: the members in the metadata plus those that are proposed. It does not advance
+//! while the ISR is smaller than `min.insync.replicas`. A partition with a single replica has no
+//! followers to wait for.
 //!
 //! The fetches of a follower at the log end do not visit the partition, which reads their times
 //! from the clock of the follower's session (`replica/src/partition/fetch_clock.rs`).
@@ -127,6 +128,9 @@ struct FollowerState {
     found_caught_up_at: Instant,
     /// The leader's log end offset at the follower's last fetch.
     leader_end_at_fetch: Offset,
+    /// The time of that fetch. A stream keeps both until the follower has reached that offset,
+    /// because under load each of its reports is several requests behind the log end.
+    leader_end_seen_at: Instant,
 }
 
 impl FollowerState {
@@ -341,6 +345,7 @@ impl InSync {
                 moved_at: now,
                 found_caught_up_at: behind_since.unwrap_or(now),
                 leader_end_at_fetch: log_end,
+                leader_end_seen_at: now,
             };
             self.followers.insert(id, first);
             return;
@@ -351,14 +356,29 @@ impl InSync {
             known.moved_at = now;
         }
         let before = known.times();
+        let is_stream = follower.progress != super::Progress::FetchOffset;
+        let has_reached = end >= known.leader_end_at_fetch;
         if end >= log_end {
             known.found_caught_up_at = now;
-        } else if end >= known.leader_end_at_fetch {
-            // The follower has reached the leader's log end as of its previous fetch.
-            known.found_caught_up_at = known.found_caught_up_at.max(before.fetched_at);
+        } else if has_reached {
+            // The follower has reached the leader's log end as of an earlier fetch.
+            let seen_at = if is_stream {
+                known.leader_end_seen_at
+            } else {
+                before.fetched_at
+            };
+            known.found_caught_up_at = known.found_caught_up_at.max(seen_at);
         }
         known.visited = before.next(now);
-        known.leader_end_at_fetch = log_end;
+        if has_reached || end >= log_end || !is_stream {
+            known.leader_end_at_fetch = log_end;
+            known.leader_end_seen_at = now;
+        }
+    }
+
+    /// Returns the offset with which the follower is credited.
+    pub(super) fn end_of(&self, follower: BrokerId) -> Option<Offset> {
+        self.followers.get(&follower).map(|known| known.end)
     }
 
     /// Returns the clock of the session whose requests count as the follower's fetches.

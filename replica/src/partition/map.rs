@@ -87,7 +87,7 @@ impl PartitionMap {
             .cloned()
     }
 
-    pub(crate) fn get_by_id(&self, (topic, index): (TopicId, i32)) -> Option<Arc<Partition>> {
+    pub fn get_by_id(&self, (topic, index): (TopicId, i32)) -> Option<Arc<Partition>> {
         self.topic_by_id(topic)?.partition(index).cloned()
     }
 

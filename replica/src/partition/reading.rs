@@ -69,6 +69,18 @@ pub struct Follower {
     /// The broker epoch in its fetch.
     pub epoch: BrokerEpoch,
     pub asked_at: Instant,
+    pub progress: Progress,
+}
+
+/// The offset with which a read credits a follower.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Progress {
+    /// The offset from which it reads.
+    FetchOffset,
+    /// The offset that it has last reported in a replication stream, which reads ahead of that.
+    Durable(Offset),
+    /// The read credits nothing, and does not count as a fetch.
+    Unknown,
 }
 
 /// The parameters of a read. The default has no effective limits and checks no epochs.
@@ -337,16 +349,7 @@ impl Partition {
             return Err(self.out_of_range(inner, from, &marks));
         }
         if let Isolation::Follower(follower) = from.isolation {
-            let log_end = marks.log_end_offset;
-            let insync = &mut inner.state.insync;
-            let had_clock = insync.clock_of(follower.id).is_some();
-            // The follower is credited with the offset from which it reads.
-            insync.update_follower_state(&follower, from.offset, log_end);
-            if had_clock && insync.clock_of(follower.id).is_none() {
-                self.follower_fetches.lock().mark_sessions();
-            }
-            let readable = inner.state.followers_moved();
-            self.became_readable(inner, readable, effects);
+            self.credit_follower(inner, effects, &follower, from.offset, marks.log_end_offset);
             marks = inner.marks()?;
         }
         let upper = marks.upper(from.isolation);

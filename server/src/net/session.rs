@@ -156,6 +156,7 @@ impl Session {
             if std::mem::take(&mut has_received) {
                 self.connection.note_received(now);
             }
+            let was_held = self.outbox.pending_bytes() >= OUTPUT_BYTES_MAX;
             let again = self.process(now);
             let Ok(sent) = self.send(writer, tls.as_deref_mut(), now) else {
                 return CloseReason::Network;
@@ -166,7 +167,11 @@ impl Session {
             // A fast client always has its next request ready, and tokio alone would let it make
             // 128 reads, of any size, before other connections get the thread.
             let moved_bytes = received_bytes + self.outbox.sent_bytes();
-            if again || sent == Sent::Turn || moved_bytes >= turn_end {
+            if was_held && self.outbox.pending_bytes() < OUTPUT_BYTES_MAX {
+                // A signal may have arrived while nothing was processed. The socket is read first,
+                // because a follower's reports must not wait for the rest of its window.
+                notify.notify_one();
+            } else if again || sent == Sent::Turn || moved_bytes >= turn_end {
                 turn_end = moved_bytes + turn_bytes;
                 tokio::task::yield_now().await;
                 continue;
@@ -179,12 +184,12 @@ impl Session {
             let reads = self.connection.wants_read() && !draining;
             let event = tokio::select! {
                 biased;
-                () = notify.notified() => Event::Signal,
                 read = receive(&mut reader, tls, &mut self.connection), if reads => match read {
                     Ok(0) => Event::Ended,
                     Ok(bytes) => Event::Received(bytes),
                     Err(_) => Event::Failed,
                 },
+                () = notify.notified() => Event::Signal,
                 end = client_ended(writer), if self.connection.is_full() => Event::Ended.if_ok(end),
                 ready = writer.writable(), if sent == Sent::Blocked => Event::Writable.if_ok(ready),
                 read = self.outbox.cold_part(), if sent == Sent::Cold => {

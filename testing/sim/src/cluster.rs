@@ -65,6 +65,7 @@ use crate::transactor::{self, Ledger, Transactor};
 use clients::{Client, Role};
 pub use defects::Defect;
 use faults::Plan;
+pub use fetcher::StreamCounts;
 use fetcher::{Leader, SimFetcher};
 use founder::Founder;
 use greetings::InFlightHeartbeat;
@@ -132,6 +133,7 @@ pub struct Summary {
     pub failovers_after_deletions: u32,
     /// The sum of the partitions' leader epochs at the end.
     pub leaderships: u64,
+    pub streams: StreamCounts,
 }
 
 struct World {
@@ -604,19 +606,20 @@ impl World {
         let Some(me) = self.machines[at].broker() else {
             return Ok(());
         };
-        for changed in me.replicas.following.take_changed() {
-            if let Some(fetcher) = fetchers.get_mut(&changed) {
-                fetcher.disconnect();
-            }
+        if fetchers.is_empty() {
+            let following = &me.replicas.following;
+            following.spread_over(SimFetcher::per_leader(id));
         }
+        let mut counts = self.summary.streams;
         for other in leaders {
             let machine = &self.machines[other];
             let leader = self.reachability(id, machine);
             let fetcher = fetchers
                 .entry(machine.id)
-                .or_insert_with(|| SimFetcher::new(machine.id));
-            fetcher.step(me, leader, defect)?;
+                .or_insert_with(|| SimFetcher::new(id, machine.id));
+            fetcher.step(me, leader, defect, &mut counts)?;
         }
+        self.summary.streams = counts;
         if let Some(up) = self.machines[at].up_mut() {
             up.fetchers = fetchers;
         }

@@ -64,6 +64,10 @@ fn whatever_happens_to_a_cluster_it_keeps_every_promise_and_heals() {
             met.machines_kept_away += ran.machines_kept_away;
             met.failovers_after_deletions += ran.failovers_after_deletions;
             met.leaderships += ran.leaderships;
+            met.streams.sent_ahead += ran.streams.sent_ahead;
+            met.streams.cut_by_epochs += ran.streams.cut_by_epochs;
+            met.streams.divergences += ran.streams.divergences;
+            met.streams.plain_fetches += ran.streams.plain_fetches;
         }
         Err(failure) => failures
             .lock()
@@ -111,6 +115,10 @@ fn whatever_happens_to_a_cluster_it_keeps_every_promise_and_heals() {
             && rare.iter().all(|count| u64::from(*count) > share(4))
             && met.acked > share(50_000)
             && met.commits > share(5_000)
+            && met.streams.sent_ahead > share(500)
+            && met.streams.cut_by_epochs > share(4)
+            && met.streams.divergences > share(4)
+            && met.streams.plain_fetches > 0
             && met.leaderships > share(500),
         "too seldom in {seeds} worlds: {met:#?}"
     );
@@ -123,7 +131,6 @@ fn first_tried(defect: Defect) -> Option<u64> {
     match defect {
         Defect::RestartsGoUnnoticed => Some(5),
         Defect::RestoredVotersElect => Some(45),
-        Defect::FollowersDoNotWaitForTheirDisk => Some(10),
         Defect::LeasesCountFromHearing => Some(5),
         Defect::AnybodyMayLead => Some(47),
         Defect::ProposedFollowersDoNotCount => Some(7),

@@ -5,6 +5,7 @@
 //! slices of the shared in-memory log tail and of file ranges.
 
 mod answer;
+mod credit;
 mod long_poll;
 mod pass;
 mod prefetch;
@@ -15,13 +16,13 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::fetch_view::FetchRequest;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use ottla_replica::isr_changes::handle_objection;
-use ottla_replica::partition::{Follower, Isolation};
+use ottla_replica::partition::{Follower, Isolation, Progress};
 use rand::Rng;
 
 use crate::handlers::records::hosted;
 use crate::handlers::wire::is_reachable;
 use crate::request::context::RequestContext;
-use crate::request::fetch_session::{Asked, Reader, Target};
+use crate::request::fetch_session::{Asked, Reader, Streamed, Target};
 use crate::request::reply::{Answer, CloseReason, Reply};
 use crate::security::authorize::{self, Requester};
 use answer::Writer;
@@ -34,6 +35,9 @@ const MAX_WAIT_MS_MAX: i32 = 10 * 60 * 1000;
 /// The first version in which a consumer names its rack and may read from a follower.
 const RACK_FROM: i16 = 11;
 
+/// The first version with a follower's broker epoch, which a replication stream needs.
+const STREAM_FROM: i16 = 15;
+
 /// Kafka's replica id for debugging tools, which may read from any replica.
 const DEBUGGING_REPLICA_ID: BrokerId = BrokerId(-2);
 
@@ -45,6 +49,8 @@ pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
             return Reply::Close(CloseReason::BadRequest);
         }
     };
+    // Such a request may expect no response, and its error would wait behind the stream's credits.
+    let continues_stream = request.stream.is_some() && request.session_epoch > 0;
     let topics_version = ctx.broker.metadata.topics_version();
     let guard = Requester::of(ctx).map(|requester| {
         let as_replica = request.replica_id.0 >= 0 || request.replica_id == DEBUGGING_REPLICA_ID;
@@ -55,6 +61,7 @@ pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
     });
     let writer = Writer::new(ctx, &request);
     let follower = match follower(ctx, &request) {
+        Ok(None) | Err(_) if continues_stream => return Reply::Close(CloseReason::BadRequest),
         Ok(follower) => follower,
         Err(error) => return Reply::Now(writer.refuse(error)),
     };
@@ -82,6 +89,9 @@ pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
         lacks_lease: follower.is_none() && !ctx.broker.replicas.lease.holds(ctx.now),
     };
     let asked = translate(ctx, &request, &body, reader);
+    if let Some(tag) = request.stream.as_ref().filter(|_| continues_stream) {
+        return credit::handle(ctx, &request, tag, asked, writer);
+    }
     let logs = ctx.broker.logs();
     let random = || logs.rng.lock().random();
     let plan = logs
@@ -148,6 +158,7 @@ fn follower(
             id: known.id,
             epoch: known.epoch,
             asked_at: ctx.now,
+            progress: Progress::FetchOffset,
         }))
     } else {
         Err(ErrorCode::STALE_BROKER_EPOCH)
@@ -178,6 +189,14 @@ fn note_log_starts(
     follower: BrokerId,
 ) {
     let is_rack_aware = ctx.broker.config.replication.is_rack_aware;
+    for report in request.stream.iter().flat_map(|stream| &stream.reports) {
+        let key = (report.topic_id, report.partition);
+        if (is_rack_aware || report.log_start_offset > Offset::ZERO)
+            && let Some(partition) = ctx.broker.replicas.partitions.get_by_id(key)
+        {
+            partition.note_follower_start(follower, report.log_start_offset);
+        }
+    }
     for topic in request.topics() {
         let find = || hosted::topic(&ctx.broker.logs(), &hosted::topic_key(ctx, topic, body));
         let mut hosted = None;
@@ -198,6 +217,8 @@ fn translate(
     body: &[u8],
     reader: Reader,
 ) -> Asked {
+    let is_follower = matches!(reader.isolation, Isolation::Follower(_));
+    let is_stream = is_follower && request.stream.is_some() && ctx.version >= STREAM_FROM;
     let mut targets = Vec::new();
     for topic in request.topics() {
         let key = hosted::topic_key(ctx, topic, body);
@@ -212,6 +233,10 @@ fn translate(
             // In a Fetch request, Kafka treats every negative leader epoch as absent.
             target.current_leader_epoch = partition.current_leader_epoch.max(LeaderEpoch::NONE);
             target.last_fetched_epoch = partition.last_fetched_epoch;
+            target.streamed = is_stream.then_some(Streamed {
+                listed_in: request.session_epoch,
+                durable: Some(partition.fetch_offset),
+            });
             targets.push(target);
         }
     }

@@ -12,7 +12,10 @@
 //! so that all are served in turn even with a small response limit.
 //!
 //! Only the latest request takes the ready list and makes entries idle. An earlier one that is
-//! still waiting is answered at once. The session's lock is taken before any lock of a partition.
+//! still waiting is answered at once, or reads again if it is a credit of a stream. The session's
+//! lock is taken before any lock of a partition.
+
+mod cursors;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,6 +42,8 @@ pub(super) struct Session {
     /// The session epoch that the next request must carry.
     pub(super) next_epoch: i32,
     pub(super) uses_topic_ids: bool,
+    /// Whether the session is a replication stream (`broker/src/request/fetch_session/stream.rs`).
+    pub(super) is_stream: bool,
     /// The reader and the number of the latest request.
     reader: Reader,
     request: u64,
@@ -59,6 +64,7 @@ impl Session {
         Session {
             next_epoch: 1,
             uses_topic_ids,
+            is_stream: false,
             reader,
             request: 0,
             entries: Vec::new(),
@@ -78,6 +84,17 @@ impl Session {
 
     /// Applies a request. Returns its number and the partitions that it must read.
     pub(super) fn begin(&mut self, asked: Asked) -> (u64, Vec<Target>) {
+        self.apply(asked);
+        self.begin_turn()
+    }
+
+    /// Whether no other request has arrived or begun to read since the one with this number.
+    pub(super) fn is_latest(&self, request: u64) -> bool {
+        request == self.request
+    }
+
+    /// Makes the changes that a request asks for.
+    pub(super) fn apply(&mut self, asked: Asked) {
         self.request += 1;
         self.ready.interrupt();
         let mut visits_all = !asked.reader.sees_the_same_as(&self.reader);
@@ -92,6 +109,11 @@ impl Session {
         for key in &asked.forgotten {
             self.forget(key);
         }
+        if !asked.forgotten.is_empty() {
+            // The next request of a stream may reuse the slots before anything is read.
+            let entries = &self.entries;
+            self.active.retain(|slot| entries[*slot as usize].is_some());
+        }
         // The partitions that this request changes or removes have given up the clock by now.
         if let Some(follower) = self.reader.follower() {
             match &self.clock {
@@ -104,13 +126,18 @@ impl Session {
                 }
             }
         }
-        for ready in self.ready.take() {
-            self.note_ready(ready);
-        }
         if visits_all {
             for slot in 0..self.entries.len() as u32 {
                 self.activate(slot);
             }
+        }
+    }
+
+    /// Returns a new request number, and the partitions that this request must read.
+    pub(super) fn begin_turn(&mut self) -> (u64, Vec<Target>) {
+        self.request += 1;
+        for ready in self.ready.take() {
+            self.note_ready(ready);
         }
         (self.request, self.order_active())
     }
@@ -130,6 +157,9 @@ impl Session {
                 known.max_bytes = target.max_bytes;
                 known.current_leader_epoch = target.current_leader_epoch;
                 known.last_fetched_epoch = target.last_fetched_epoch;
+                known.streamed = target.streamed;
+                // The follower of a stream has ignored the responses that were under way.
+                known.told = known.told.filter(|_| target.streamed.is_none());
             }
             self.activate(slot);
             return;
@@ -149,7 +179,7 @@ impl Session {
         self.activate(slot);
     }
 
-    /// Removes a partition. Its slot stays in `active` until [`Session::order_active`].
+    /// Removes a partition. The caller must remove its slot from `active`.
     fn forget(&mut self, key: &(TopicKey, i32)) {
         let Some(slot) = self.slots.remove(key) else {
             return;
@@ -180,7 +210,6 @@ impl Session {
     fn order_active(&mut self) -> Vec<Target> {
         let entries = &mut self.entries;
         let place = |slot: &u32| entries[*slot as usize].as_ref().map(|entry| entry.place);
-        self.active.retain(|slot| place(slot).is_some());
         self.active.sort_unstable_by_key(place);
         let mut targets = Vec::with_capacity(self.active.len());
         for (at, slot) in (0u32..).zip(&self.active) {
@@ -274,10 +303,10 @@ impl Session {
         }
         for (target, visit) in visits {
             let slot = target.slot;
-            // A later request may have given the slot to another partition.
-            let entry = self.entries[slot as usize].as_mut().filter(|entry| {
-                entry.target.partition == target.partition && entry.target.topic == target.topic
-            });
+            // A later request may have given the slot to another partition or listing.
+            let entry = self.entries[slot as usize]
+                .as_mut()
+                .filter(|entry| entry.target.is_same_entry(target));
             let Some(entry) = entry else { continue };
             entry.target.told = Some(SentState::from(&visit.said));
             if visit.said.has_records {

@@ -25,11 +25,12 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "num.replica.fetchers",
         "1",
-        "Number of replica fetcher connections to each leader.",
+        "Number of replica fetcher connections to each leader, each with its own thread. 0 means \
+         1, and at most 64 are used.",
     )
     .at_least(0)
     .cluster_wide()
-    .without_effect(why::FETCHERS),
+    .sets(|c, v| c.replication.fetchers = v.integer().clamp(1, 64) as u32),
     int(
         "producer.purgatory.purge.interval.requests",
         "1000",
@@ -60,7 +61,8 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "replica.fetch.response.max.bytes",
         "10485760",
-        "Maximum bytes in the response to a follower's fetch. \
+        "Maximum bytes in the response to a follower's fetch. The window of a replication stream \
+         is four times as large, and each of its responses has at most a quarter of this size. \
          The default shrinks with ottla.memory.bytes.",
     )
     .at_least(0)

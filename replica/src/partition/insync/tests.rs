@@ -71,6 +71,7 @@ impl World {
             id: BrokerId(id),
             epoch: BrokerEpoch(i64::from(id)),
             asked_at: self.now,
+            progress: crate::partition::Progress::FetchOffset,
         };
         self.insync
             .update_follower_state(&follower, Offset(from), Offset(self.end));
@@ -264,6 +265,7 @@ fn fetches_that_waited_for_a_frozen_leader_do_not_confirm_it() {
             id: BrokerId(2),
             epoch: BrokerEpoch(1),
             asked_at: world.now,
+            progress: crate::partition::Progress::FetchOffset,
         };
         world
             .insync

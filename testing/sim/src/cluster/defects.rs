@@ -26,8 +26,7 @@ const SNAPSHOT: [u8; 3] = [1, 0x08, 7];
 /// A rule that is broken on purpose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Defect {
-    /// A follower fetches again before it has synced its records, so the leader counts them as
-    /// durable.
+    /// A follower reports records as durable before it has synced them.
     FollowersDoNotWaitForTheirDisk,
     /// Followers omit the last fetched epoch, so log divergence goes undetected.
     FetchesNameNoEpoch,

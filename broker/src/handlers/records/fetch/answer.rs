@@ -151,7 +151,7 @@ impl Writer {
                 if let Some(partition) = &target.hosted {
                     partition.counters.fetch_failed();
                 }
-                let failed = FetchPartitionResponse::failed(target.partition, error);
+                let failed = failed(target, error);
                 writer.partition(
                     &FetchPartitionResponse {
                         current_leader,
@@ -162,7 +162,7 @@ impl Writer {
             }
             Found::NotRead => {
                 let error = ErrorCode::UNKNOWN_SERVER_ERROR;
-                writer.partition(&FetchPartitionResponse::failed(target.partition, error), []);
+                writer.partition(&failed(target, error), []);
             }
         }
     }
@@ -201,8 +201,16 @@ impl Writer {
             diverging_epoch: read
                 .diverging
                 .map(|(epoch, end_offset)| DivergingEpoch { epoch, end_offset }),
-            ..FetchPartitionResponse::failed(target.partition, ErrorCode::NONE)
+            ..failed(target, ErrorCode::NONE)
         }
+    }
+}
+
+/// Returns a response for the target that has nothing but this error code.
+fn failed<'a>(target: &Target, error: ErrorCode) -> FetchPartitionResponse<'a> {
+    FetchPartitionResponse {
+        stream_position: target.stream_position(),
+        ..FetchPartitionResponse::failed(target.partition, error)
     }
 }
 

@@ -24,19 +24,9 @@ pub(super) fn park(
     min_bytes: u64,
     max_wait_ms: i32,
 ) -> Reply<Answer> {
-    let missing = missing(&pass, min_bytes);
-    let wait = FetchWait::new(Waiter::new(ctx.signal), missing);
-    let mut poll = LongPoll {
-        pass: None,
-        writer,
-        wait,
-        ready: None,
-        watches: Vec::new(),
-        is_follower: false,
-        cold: None,
-        min_bytes,
-        deadline: deadline_after_ms(ctx.now, max_wait_ms),
-    };
+    let deadline = deadline_after_ms(ctx.now, max_wait_ms);
+    let mut poll = LongPoll::new(&Waiter::new(ctx.signal), writer, min_bytes, deadline);
+    poll.wait.expect(missing(&pass, min_bytes));
     match cold {
         Some(cold) => poll.warm(cold),
         None => poll.watch(&pass),
@@ -49,7 +39,7 @@ fn missing(pass: &FetchState, min_bytes: u64) -> i64 {
     i64::try_from(min_bytes.saturating_sub(pass.size_bytes())).unwrap_or(i64::MAX)
 }
 
-struct LongPoll {
+pub(super) struct LongPoll {
     /// `None` once the response has been built.
     pass: Option<FetchState>,
     writer: Writer,
@@ -66,6 +56,45 @@ struct LongPoll {
 }
 
 impl LongPoll {
+    /// Creates a fetch that has nothing to read yet.
+    pub(super) fn new(
+        waiter: &Arc<Waiter>,
+        writer: Writer,
+        min_bytes: u64,
+        deadline: Instant,
+    ) -> LongPoll {
+        LongPoll {
+            pass: None,
+            writer,
+            wait: FetchWait::new(Arc::clone(waiter), 0),
+            ready: None,
+            watches: Vec::new(),
+            is_follower: false,
+            cold: None,
+            min_bytes,
+            deadline,
+        }
+    }
+
+    /// Whether the session has had a newer request, and no read is waiting for the disk.
+    pub(super) fn is_outdated(&self) -> bool {
+        self.cold.is_none()
+            && self
+                .pass
+                .as_ref()
+                .is_some_and(|pass| pass.plan.is_outdated())
+    }
+
+    /// Replaces what was read so far by an unread pass of the same session. The caller then resumes
+    /// the fetch. The deadline can only become earlier.
+    pub(super) fn restart(&mut self, pass: FetchState, deadline: Instant) {
+        self.deadline = self.deadline.min(deadline);
+        self.wait.expect(missing(&pass, self.min_bytes));
+        self.ready = None;
+        self.watch(&pass);
+        self.pass = Some(pass);
+    }
+
     fn warm(&mut self, cold: ColdTarget) {
         let broker = self.writer.broker();
         self.cold = Some(prefetch::begin(broker, self.wait.waiter(), cold));

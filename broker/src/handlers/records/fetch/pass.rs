@@ -13,7 +13,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::leader_hint::CurrentLeader;
 use ottla_protocol::types::{BrokerId, Offset};
 use ottla_replica::partition::{
-    Isolation, Partition, PartitionError, PartitionRead, ReadFrom, Reading,
+    Isolation, Partition, PartitionError, PartitionRead, Progress, ReadFrom, Reading,
 };
 
 use crate::broker::Logs;
@@ -120,6 +120,9 @@ impl FetchState {
     /// Stores the result of a read that waited for the disk, for the next read attempt.
     pub(super) fn cold_result(&mut self, cold_result: ColdReadResult) {
         self.cold_result = Some(cold_result);
+        if let Some(follower) = self.plan.refresh_durable() {
+            self.isolation = Isolation::Follower(follower);
+        }
     }
 
     /// Refreshes the watermarks of targets whose partitions changed while another target waited for
@@ -194,6 +197,13 @@ impl FetchState {
     /// Tells the session what the response says, and which of its partitions are idle.
     pub(super) fn finish(&self) {
         let results = self.plan.targets.iter().zip(&self.found);
+        for (target, found) in results.clone() {
+            if let Found::Read(read) = found
+                && read.size_bytes > 0
+            {
+                self.plan.advance(target, read.next_offset);
+            }
+        }
         self.plan.finish(results.map(|(target, found)| {
             // A view has no partition that would report its changes.
             let is_watched = target.hosted.as_ref().is_some_and(|it| it.is_hosted());
@@ -355,13 +365,19 @@ impl FetchState {
     fn read_from(&self, index: usize) -> ReadFrom {
         let target = &self.plan.targets[index];
         let left = u64::from(self.max_bytes).saturating_sub(self.size_bytes);
+        let mut isolation = self.isolation;
+        if let (Isolation::Follower(follower), Some(streamed)) = (&mut isolation, target.streamed) {
+            follower.progress = streamed
+                .durable
+                .map_or(Progress::Unknown, Progress::Durable);
+        }
         ReadFrom {
             offset: target.offset,
             max_bytes: target
                 .max_bytes
                 .min(u32::try_from(left).unwrap_or(u32::MAX)),
             at_least_one: self.size_bytes == 0,
-            isolation: self.isolation,
+            isolation,
             current_leader_epoch: target.current_leader_epoch,
             last_fetched_epoch: target.last_fetched_epoch,
             allows_follower: self.allows_follower,
