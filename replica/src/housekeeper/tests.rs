@@ -212,3 +212,24 @@ fn only_the_checkpoint_files_visit_idle_partitions_beside_an_active_one() {
     let beside_one = visits(151..211, 1);
     assert!(beside_one < 13 * IDLE, "{beside_one}");
 }
+
+#[test]
+fn a_partition_that_has_moved_does_not_depend_on_its_former_directory() {
+    let mut test = TestReplicas::with_disks(2, &[("ottla.durability", "memory")]);
+    test.create_topic("t", 1);
+    test.configure("t", "retention.ms", "-1");
+    let partition = test.partition("t", 0);
+    append(&test, &partition, 10);
+    let to = Arc::clone(test.replicas.log_dirs.iter().nth(1).unwrap());
+    assert!(!partition.is_in(&to));
+    test.replicas.mover.ask(&partition, &to).unwrap();
+    test.run_mover();
+    test.settle();
+    assert!(partition.is_in(&to));
+    // The former directory gets no maintenance, as after its failure.
+    let mut housekeeper = test.replicas.housekeeper_task(Scope::One(to));
+    test.now = test.replicas.clock.now();
+    run_seconds(&test, &mut housekeeper, 1..62, 1);
+    let marks = partition.checkpoint_marks().unwrap();
+    assert_eq!(marks.recovery_point, Offset(61));
+}

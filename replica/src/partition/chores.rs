@@ -50,13 +50,11 @@ impl Chores {
         let listed = self.0[chore as usize].lock().remove(&dir.path);
         let mut partitions = Vec::new();
         for partition in listed.iter().flatten().filter_map(Weak::upgrade) {
-            let bits = &partition.listing.bits;
-            bits.fetch_and(!chore.bit(), Ordering::SeqCst);
+            // A partition that has moved is on the lists of its new directory.
             if partition.is_in(dir) {
+                let bits = &partition.listing.bits;
+                bits.fetch_and(!chore.bit(), Ordering::SeqCst);
                 partitions.push(partition);
-            } else {
-                // The partition has moved since it was listed.
-                partition.list(chore);
             }
         }
         partitions
@@ -76,6 +74,15 @@ impl Partition {
         let _ = self.listing.entry.set(Arc::downgrade(self));
         self.list(Chore::WriteHistory);
         self.list(Chore::Release);
+    }
+
+    /// Puts a partition that has just moved on the lists of its new directory. The former
+    /// directory may fail or stall, and then nobody empties its lists.
+    pub(super) fn move_chores(&self) {
+        self.listing.bits.store(0, Ordering::SeqCst);
+        for chore in [Chore::WriteHistory, Chore::Checkpoint, Chore::Release] {
+            self.list(chore);
+        }
     }
 
     /// Puts the partition on a list. If it is there already, this only reads.

@@ -205,7 +205,7 @@ impl Partition {
             self.note_deletion(inner);
             inner.dir_assignment = dir.dir_assignment();
             self.place.store(Arc::clone(dir));
-            self.history_changed(inner);
+            self.move_chores();
             inner.moving = None;
             self.bound_for.store(None);
             inner.is_paused = false;
