@@ -13,7 +13,7 @@ use ottla_storage::log::NewTimes;
 
 use crate::checkpoints;
 use crate::clock::{Clock, Times};
-use crate::flusher::{FlushQueue, GROUP_LOGS_MAX, Job};
+use crate::flusher::{FlushQueue, GROUP_LOGS_MAX};
 use crate::live_config::LiveConfig;
 use crate::log_dirs::{DiskSpace, LogDir};
 use crate::log_starts::LogStarts;
@@ -351,12 +351,18 @@ impl LogMaintenance {
         let mut unchecked: u64 = grown.iter().map(|(bytes, _)| bytes).sum();
         grown.retain(|(bytes, _)| *bytes >= bounds.least_bytes);
         grown.sort_unstable_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
+        let mut due = Vec::new();
         for (bytes, partition) in grown {
             if unchecked <= bounds.max_bytes / 2 {
                 break;
             }
             unchecked -= bytes;
-            self.parts.flush.push(Job::Checkpoint(partition));
+            due.push(partition);
+        }
+        let flush = &self.parts.flush;
+        for dir in &dirs {
+            let here: Vec<_> = due.extract_if(.., |one| one.is_in(dir)).collect();
+            flush.push_checkpoints(dir, &here, Partition::begin_checkpoint);
         }
     }
 }

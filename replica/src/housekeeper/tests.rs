@@ -8,6 +8,7 @@ use ottla_storage::checkpoint;
 use ottla_storage::disk::memory::{InjectedError, Injection, Operation};
 
 use crate::clock::Times;
+use crate::flusher::Job;
 use crate::manager::ReplicaManager;
 use crate::scope::Scope;
 use crate::testing::{TestReplicas, run_at};
@@ -232,4 +233,24 @@ fn a_partition_that_has_moved_does_not_depend_on_its_former_directory() {
     run_seconds(&test, &mut housekeeper, 1..62, 1);
     let marks = partition.checkpoint_marks().unwrap();
     assert_eq!(marks.recovery_point, Offset(61));
+}
+
+#[test]
+fn logs_that_grow_together_share_the_syncs_of_their_checkpoints() {
+    let test = TestReplicas::with_config(&[("ottla.durability", "memory")]);
+    test.create_topic("t", 20);
+    let partitions = test.replicas.partitions.all();
+    partitions.iter().for_each(|one| append(&test, one, 100));
+    let fails = Injection::always(Operation::Sync, InjectedError::Io);
+    test.disk.inject(fails);
+    let housekeeper = test.replicas.housekeeper_task(Scope::All);
+    housekeeper.bound_unchecked(Unchecked {
+        max_bytes: 0,
+        least_bytes: 1,
+    });
+    test.settle();
+    for partition in &partitions {
+        let marks = partition.checkpoint_marks().unwrap();
+        assert_eq!(marks.recovery_point, Offset(1));
+    }
 }
