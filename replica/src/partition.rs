@@ -931,6 +931,10 @@ impl Partition {
             }
             inner.dir_assignment.set_unclean();
         }
+        if log.used_timeline().is_some_and(|it| it.has_unwritten()) {
+            // The directory's files have the only copy of those append times.
+            inner.dir_assignment.recent_times.freeze();
+        }
         let mut marks = checkpoint_marks(&log, &inner.state);
         if !inner.state.insync.is_replicated() {
             marks.high_watermark = log.recovery_point().max(marks.high_watermark);

@@ -254,3 +254,25 @@ fn logs_that_grow_together_share_the_syncs_of_their_checkpoints() {
         assert_eq!(marks.recovery_point, Offset(1));
     }
 }
+
+#[test]
+fn a_clean_shutdown_keeps_the_append_times_that_a_log_could_not_write() {
+    for is_full in [false, true] {
+        let mut test = TestReplicas::with_config(&[("ottla.durability", "memory")]);
+        test.create_topic("t", 1);
+        test.configure("t", "retention.ms", "-1");
+        let partition = test.partition("t", 0);
+        partition.log_dir().recent_times.start();
+        let mut housekeeper = test.replicas.housekeeper_task(Scope::All);
+        test.now = test.replicas.clock.now();
+        run_seconds(&test, &mut housekeeper, 1..4, 1);
+        if is_full {
+            let fails = Injection::always(Operation::Write, InjectedError::NoSpace);
+            test.disk.inject(fails.on("t-0/append-times"));
+        }
+        partition.close().unwrap();
+        crate::shutdown::finish(&test.replicas, 0).unwrap();
+        let is_kept = partition.log_dir().disk.exists("ottla-append-times-0");
+        assert_eq!(is_kept.unwrap(), is_full);
+    }
+}

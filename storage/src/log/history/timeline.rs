@@ -428,6 +428,11 @@ impl Timeline {
         self.memory.lock().unwritten() >= UNWRITTEN_MAX / 16
     }
 
+    /// Whether there are append times that the log's own file lacks.
+    pub fn has_unwritten(&self) -> bool {
+        self.memory.lock().unwritten() > 0
+    }
+
     /// Writes new data without a sync, so that it survives a process crash.
     pub fn write(&self) -> Result<(), LogError> {
         self.with_files(|files| self.write_files(files, false))
