@@ -12,6 +12,7 @@
 //! *-checkpoint                       offsets of all partitions: see checkpoint.rs
 //! ottla-*.ids                        the same offsets by topic id
 //! ottla-journal-0, ottla-journal-1   the write-ahead journal; absent after a clean shutdown
+//! ottla-append-times-0, -1           the newest append times of all logs
 //! ottla-metadata/                    the controller's log; in one of the directories
 //! ottla.directories                  next to it: the broker's directories at its last startup
 //! ottla-images/                      RocksDB: state of internal topics; may be deleted

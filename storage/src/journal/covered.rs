@@ -91,7 +91,8 @@ impl Covered {
         let logs: Vec<_> = self.0.iter().filter(|(_, log)| is_open(log)).collect();
         // If `syncfs` is not reliable here, or reports an error that may concern another program's
         // file, fall back to syncing each log.
-        let at_once = logs.len() > SINGLY_MAX && disk.sync_all().is_ok();
+        let folders: Vec<&str> = logs.iter().map(|(folder, _)| &***folder).collect();
+        let at_once = logs.len() > SINGLY_MAX && disk.sync_folders(&folders).is_ok();
         for (folder, log) in &logs {
             let synced = if at_once {
                 log.check_written_back()
@@ -109,9 +110,7 @@ impl Covered {
                 }
             }
         }
-        // After `syncfs`, this flushes the disk's cache once more, because ext4 without a journal
-        // writes some metadata after its own cache flush.
-        if at_once || logs.iter().any(|(_, log)| log.has_new_names) {
+        if !at_once && logs.iter().any(|(_, log)| log.has_new_names) {
             disk.sync_dir("")
         } else {
             Ok(())
