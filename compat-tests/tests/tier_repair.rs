@@ -425,6 +425,25 @@ fn a_skip_keeps_the_older_records_and_the_outcome_of_a_transaction() -> Result<(
 }
 
 #[test]
+fn readers_reach_the_end_of_a_log_whose_last_offsets_are_skipped() -> Result<()> {
+    let source = Source::start()?;
+    source.produce_cold(0..200)?;
+    source.produce_cold(200..400)?;
+    let source = source.suffers(|archive| lose_offset(archive, 399))?;
+    source.ends(0, "backup repair --skip t:0:0-399")?;
+    let left = committed(&source.broker, "t")?;
+    let end = left.len() as i64;
+    ensure!(
+        (200..400).contains(&end) && left == Vec::from_iter(0..end),
+        "{left:?}"
+    );
+    source.run("consume t -e")?;
+    source.produce(400..410)?;
+    ensure!(committed(&source.broker, "t")? == Vec::from_iter((0..end).chain(400..410)));
+    Ok(())
+}
+
+#[test]
 fn a_tier_without_backups_is_restored_by_its_id_and_with_the_whole_cluster() -> Result<()> {
     let source = Source::start()?;
     source.produce_cold(0..200)?;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::task::{Poll, Wake, Waker, ready};
 
 use ottla_platform::Signal;
+use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::types::Offset;
 use ottla_replica::partition::{
     Isolation, Partition, PartitionError, PartitionRead, ReadFrom, TieredRead,
@@ -58,6 +59,25 @@ fn is_skipped(layout: &PieceLayout) -> bool {
             let end = Offset(layout.offsets.end);
             it.spans.is_empty() && it.compaction.below == end && it.compaction.cut == end
         })
+}
+
+/// Adds an empty batch to a consumer's read that has passed over offsets and found no batch after
+/// them, because a consumer learns its next offset only from batches. As in a local log, only a
+/// read with `at_least_one` gets it.
+fn with_progress(mut read: PartitionRead, from: &ReadFrom) -> PartitionRead {
+    let is_consumer = matches!(
+        from.isolation,
+        Isolation::ReadUncommitted | Isolation::ReadCommitted
+    );
+    if is_consumer && from.at_least_one && read.size_bytes == 0 && read.next_offset > from.offset {
+        let empty = BatchBuilder::new().base_offset(Offset(read.next_offset.0 - 1));
+        let empty = empty.last_offset_delta(0).build();
+        let empty = empty.expect("a batch without records can always be built");
+        let bytes = empty.freeze();
+        read.size_bytes = bytes.len() as u64;
+        read.data.push(RecordData::Bytes(bytes));
+    }
+    read
 }
 
 /// The batches that one read has collected.
@@ -123,14 +143,15 @@ impl Tier {
         let result = ready!(self.collect(of, from, tiered, waker));
         Poll::Ready(match result {
             Ok(read) if read.size_bytes == 0 && read.next_offset >= tiered.local_start => {
-                // Compaction has emptied the last offsets of the tier, which is rare enough to wait
-                // for the disk here.
+                // Compaction or a repair has emptied the last offsets of the tier, which is rare
+                // enough to wait for the disk here.
                 let offset = read.next_offset;
-                Ok(partition.read(&ReadFrom { offset, ..*from })?)
+                let local = partition.read(&ReadFrom { offset, ..*from })?;
+                Ok(with_progress(local, from))
             }
             Ok(read) => {
                 self.status.count_served(of, read.size_bytes);
-                Ok(read)
+                Ok(with_progress(read, from))
             }
             Err(error) => {
                 let is_damage = matches!(error, TierError::Damaged(_));
