@@ -444,6 +444,36 @@ fn readers_reach_the_end_of_a_log_whose_last_offsets_are_skipped() -> Result<()>
 }
 
 #[test]
+fn health_names_a_partition_whose_leader_waits_for_the_store() -> Result<()> {
+    let source = Source::start()?;
+    let aside = tempfile::tempdir()?;
+    let (old, away) = (aside.path().join("old"), aside.path().join("archive"));
+    let folder = source.broker.settings().data().join("t-0");
+    source.produce_cold(0..200)?;
+    let source = source.suffers(|_| {
+        run_ok(Command::new("cp").arg("-aT").arg(&folder).arg(&old), b"")?;
+        Ok(())
+    })?;
+    source.produce_cold(200..400)?;
+    let source = source.suffers(|archive| {
+        std::fs::remove_dir_all(&folder)?;
+        std::fs::rename(&old, &folder)?;
+        Ok(std::fs::rename(archive, &away)?)
+    })?;
+    let is_named = || -> Result<bool> {
+        let text = ottla(source.broker.bootstrap(), "cluster health")?.all();
+        let mut lines = text.lines();
+        Ok(lines.any(|it| it.contains("1 partition refuses writes") && it.contains("t-0")))
+    };
+    until_true("health names the partition", is_named)?;
+    std::fs::rename(&away, source.archive.path())?;
+    source.produce(400..410)?;
+    ensure!(!is_named()?);
+    ensure!(committed(&source.broker, "t")? == Vec::from_iter(0..410));
+    Ok(())
+}
+
+#[test]
 fn a_tier_without_backups_is_restored_by_its_id_and_with_the_whole_cluster() -> Result<()> {
     let source = Source::start()?;
     source.produce_cold(0..200)?;

@@ -240,6 +240,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot maintain the tiers of {{ $value }} partitions"
           runbook: "`ottla cluster health` shows the cause. Until it is removed, the records stay on the local disks."
+      - alert: OttlaPartitionsBehindTier
+        expr: ottla_health_problems{problem="partitions_behind_tier"} > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Partitions on {{ $labels.instance }} refuse writes and reads until they have caught up with their tier"
+          runbook: "`ottla cluster health` lists the partitions and shows the store's error. Repair the store or the broker's access to it."
       - alert: OttlaTierStoreFailing
         expr: ottla_health_problems{problem="tier_store_failing"} > 0
         for: 5m

@@ -20,7 +20,7 @@ pub enum Severity {
     /// The state of the cluster cannot be determined.
     Unknown,
     Degraded,
-    /// A partition or the metadata has no leader.
+    /// A partition or the metadata has no leader that serves requests.
     Unavailable,
 }
 
@@ -114,6 +114,11 @@ kinds! {
         "start the brokers that they wait for now, because the election does not wait for all of \
          them indefinitely; or run `kafka-leader-election --election-type unclean`, which \
          may lose records";
+    PARTITIONS_BEHIND_TIER "partitions_behind_tier" Unavailable
+        "1 partition refuses writes and reads until its leader has caught up with the tier"
+        | "{count} partitions refuse writes and reads until their leader has caught up with the \
+           tier"
+        "wait; if this lasts, repair the store or this broker's access to it";
     UNDER_MIN_ISR "under_min_isr" Degraded
         "1 partition has too few in-sync replicas, so it refuses acks=all"
         | "{count} partitions have too few in-sync replicas, so they refuse acks=all"

@@ -13,6 +13,7 @@ use ottla_controller::record::NodeState;
 use ottla_controller::{MetadataImage, QuorumState};
 use ottla_protocol::health::{self, Kind, Problem};
 use ottla_protocol::schema_id::SCHEMAS_TOPIC;
+use ottla_protocol::topic_name::hidden_id;
 use ottla_protocol::types::BrokerId;
 use ottla_replica::assignments::topic_config;
 use ottla_replica::incidents::IncidentKind;
@@ -145,6 +146,9 @@ fn of_replicas(broker: &Broker, now: Instant) -> Vec<Problem> {
             continue;
         }
         let name = || format!("{}-{}", partition.topic, partition.index);
+        if partition.is_behind_tier() && hidden_id(&partition.topic).is_none() {
+            found.push((health::PARTITIONS_BEHIND_TIER, name()));
+        }
         if partition.is_known_offline() {
             found.push((health::REPLICAS_OFFLINE, name()));
         } else if let Some(offset) = partition.damaged_offset() {
