@@ -30,6 +30,7 @@ tests:
       - { series: 'ottla_health_problems{problem="schemas_deleted"}', values: 0x10 1x60 }
       - { series: 'ottla_health_problems{problem="tables_failing"}', values: 0x10 1x60 }
       - { series: 'ottla_health_problems{problem="tier_store_failing"}', values: 0x10 1x60 }
+      - { series: 'ottla_health_problems{problem="partitions_behind_tier"}', values: 0x10 1x60 }
       - { series: 'ottla_health_problems{problem="tier_objects_damaged"}', values: 0x10 1x60 }
       - { series: 'ottla_tier_upload_lag_max_seconds', values: 0+60x70 }
     promql_expr_test:
@@ -59,6 +60,7 @@ tests:
           - { labels: '{alertname="OttlaSchemasDeleted"}', value: 1 }
           - { labels: '{alertname="OttlaTableFailing"}', value: 1 }
           - { labels: '{alertname="OttlaTierStoreFailing"}', value: 1 }
+          - { labels: '{alertname="OttlaPartitionsBehindTier"}', value: 1 }
           - { labels: '{alertname="OttlaTierUploadBehind"}', value: 1 }
           - { labels: '{alertname="OttlaTierObjectsDamaged"}', value: 1 }
   - interval: 1m
