@@ -168,6 +168,7 @@ impl InFlightQueue {
         if let Some(at) = *deadline {
             self.deadlines.remove(&(at, number));
         }
+        request.started = parked.started_at().unwrap_or(request.started);
         request.answer = Pending::Ready(answer);
     }
 

@@ -42,6 +42,10 @@ pub trait Parked<T>: Send {
     fn holds_back(&self) -> bool {
         false
     }
+    /// The time from which the request's latency counts, if its client has sent it in advance.
+    fn started_at(&self) -> Option<Instant> {
+        None
+    }
 }
 
 /// An encoded response as sent on the connection, including the length prefix, header and body.

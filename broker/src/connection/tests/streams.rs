@@ -224,6 +224,24 @@ fn a_lone_write_takes_one_request_and_one_response_and_visits_no_idle_partition(
 }
 
 #[test]
+fn the_latency_of_a_credit_does_not_include_the_wait_for_its_turn() {
+    let mut pair = pair("10485760");
+    let latencies = |pair: &Pair| {
+        let metrics = &pair.wire.world.broker.metrics;
+        metrics.latencies_of(ApiKey::Fetch as i16)
+    };
+    let before = latencies(&pair);
+    for _ in 0..10 {
+        pair.wire.sleep(500);
+        pair.round_trip();
+    }
+    let mut idle = latencies(&pair);
+    idle.subtract(&before);
+    assert_eq!(idle.count(), 10);
+    assert!((4.9..5.1).contains(&idle.sum_seconds()));
+}
+
+#[test]
 fn a_new_topic_joins_the_parked_stream_alone() {
     let mut pair = pair("10485760");
     let before = pair.sent.len();

@@ -79,6 +79,13 @@ impl Trace {
         }))
     }
 
+    /// Moves the start of a trace that has no step yet.
+    pub(crate) fn restart(&self, now: Instant) {
+        let mut progress = self.progress.lock();
+        progress.spans[0].began = now;
+        progress.spans[0].ended = now;
+    }
+
     /// Adds a step for appending or reading the records in the offset range `from..to`.
     pub(crate) fn records(&self, step: &'static str, partition: &Partition, from: i64, to: i64) {
         let mut progress = self.progress.lock();

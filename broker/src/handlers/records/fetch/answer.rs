@@ -2,6 +2,7 @@
 //! partitions that changed, and the session records the state that was sent.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use ottla_config::ListenerName;
 use ottla_protocol::error::ErrorCode;
@@ -57,6 +58,13 @@ impl Writer {
 
     pub(super) fn broker(&self) -> &Arc<Broker> {
         &self.broker
+    }
+
+    /// Leaves the time before `now` out of the request's trace.
+    pub(super) fn restart_trace(&self, now: Instant) {
+        if let Some(trace) = &self.trace {
+            trace.restart(now);
+        }
     }
 
     /// Builds a response with a top-level error and no partitions.

@@ -58,6 +58,7 @@ pub(super) fn handle(
         max_wait_ms: request.max_wait_ms.clamp(0, MAX_WAIT_MS_MAX),
         writer: Some(writer),
         poll: None,
+        turn_began_at: None,
     };
     Reply::now_or_parked(credit, ctx.now)
 }
@@ -72,6 +73,7 @@ struct Credit {
     /// The writer moves into `poll` when the turn begins.
     writer: Option<Writer>,
     poll: Option<LongPoll>,
+    turn_began_at: Option<Instant>,
 }
 
 impl Credit {
@@ -116,6 +118,8 @@ impl Credit {
         };
         let deadline = deadline_after_ms(now, wait_ms);
         if let Some(writer) = self.writer.take() {
+            writer.restart_trace(now);
+            self.turn_began_at = Some(now);
             self.poll = Some(LongPoll::new(&self.waiter, writer, 1, deadline));
         }
         let poll = self.poll.as_mut()?;
@@ -131,6 +135,10 @@ impl Parked<Answer> for Credit {
 
     fn deadline(&self) -> Option<Instant> {
         self.poll.as_ref()?.deadline()
+    }
+
+    fn started_at(&self) -> Option<Instant> {
+        self.turn_began_at
     }
 
     fn resume(&mut self, now: Instant) -> Option<Answer> {
