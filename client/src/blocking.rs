@@ -14,6 +14,8 @@ use crate::{ClientError, Connection, Software};
 
 /// The size of the read buffer.
 const READ_BUFFER_BYTES: usize = 64 << 10;
+/// A write of this size does not block on a socket that `poll` has found writable.
+const WRITABLE_BYTES: usize = 4 << 10;
 
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
@@ -191,12 +193,16 @@ impl Client {
             .collect()
     }
 
-    /// Sends requests in one write and waits for none. Each comes with whether it gets a response,
-    /// which [`Client::receive`] returns. The login is not renewed: see [`Client::is_login_due`].
+    /// Sends requests and waits for none. Each comes with whether it gets a response, which
+    /// [`Client::receive`] returns. The login is not renewed: see [`Client::is_login_due`].
+    ///
+    /// `is_writable` must wait until the socket is writable or readable. While it is only readable,
+    /// responses are buffered, because a broker reads no requests while its responses are blocked.
     pub fn send<'a, R: Request + 'a>(
         &mut self,
         version: i16,
         requests: impl IntoIterator<Item = (&'a R, bool)>,
+        is_writable: impl Fn(&TcpStream) -> io::Result<bool>,
     ) -> Result<(), CallError> {
         let mut frames = Vec::new();
         for (request, has_response) in requests {
@@ -207,7 +213,16 @@ impl Client {
             };
             frames.extend_from_slice(&frame);
         }
-        Ok(self.stream.write_all(&frames)?)
+        for part in frames.chunks(WRITABLE_BYTES) {
+            while !is_writable(self.stream.socket()?)? {
+                match self.stream.read(&mut self.read_buffer)? {
+                    0 => return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
+                    read => self.connection.received(&self.read_buffer[..read]),
+                }
+            }
+            self.stream.write_all(part)?;
+        }
+        Ok(())
     }
 
     /// Waits for the response to the oldest unanswered request of [`Client::send`].

@@ -82,6 +82,37 @@ fn each_throttle_holds_a_move_back_until_it_is_lifted_and_never_a_replica_in_syn
     Ok(())
 }
 
+/// Returns the number of threads with which a broker follows broker 1.
+fn fetchers_of_broker_1(pid: u32) -> Result<usize> {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task"))?.flatten();
+    let names = threads.filter_map(|it| std::fs::read_to_string(it.path().join("comm")).ok());
+    Ok(names.filter(|name| name.starts_with("follow-1")).count())
+}
+
+#[test]
+fn the_number_of_fetchers_changes_while_a_follower_replicates() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let cluster = start(folder.path(), |settings| settings)?;
+    let b = &cluster.bootstrap;
+    let (admin, replicas) = (client::admin(b)?, [&[1, 2, 3][..]; 6]);
+    let wanted = NewTopic::new("t", 6, TopicReplication::Variable(&replicas));
+    let wanted = wanted.set("min.insync.replicas", "3");
+    let created = client::wait(admin.create_topics([&wanted], &client::options()))??;
+    ensure!(created[0].is_ok(), "{created:?}");
+    let records = [client::value_record(b"v")];
+    for (value, threads) in [(3, 3), (0, 1), (2, 2)] {
+        let arguments = format!("cluster config --set num.replica.fetchers={value}");
+        ottla_ok(b, &arguments)?;
+        until_true("broker 2 has that many fetchers", || {
+            Ok(fetchers_of_broker_1(cluster.pid(2)?)? == threads)
+        })?;
+        for partition in 0..6 {
+            client::produce(b, "t", partition, &records, &[("acks", "all")])?;
+        }
+    }
+    Ok(())
+}
+
 /// Returns the number of records that a broker has served to consumers of the topic.
 fn served(broker: &Settings) -> Result<f64> {
     let metrics =

@@ -97,6 +97,12 @@ impl Fetcher {
         }
     }
 
+    /// Checkpoints the log start offsets that this fetcher has changed, of which the next fetcher
+    /// of its partitions would not know. Blocks on disk I/O.
+    pub fn close(&mut self, parts: &FetcherParts) {
+        self.partitions.save_log_starts(parts, parts.clock.now());
+    }
+
     /// Makes the next request start a new fetch session, and the leader close the old one.
     fn start_session(&mut self) {
         let is_declined = self.session.mode == Mode::Declined;

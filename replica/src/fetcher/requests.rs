@@ -42,7 +42,7 @@ impl Fetcher {
             Mode::Stream => self.continue_stream(parts, config, now),
             _ if self.session.in_flight == 0 => Ok(Vec::from_iter(self.fetch(parts, config, now))),
             // Producers wait for the new partition, and nothing else ends a parked fetch.
-            Mode::Fetches | Mode::Declined if has_news => Err(Reconnect),
+            _ if has_news && self.session.may_be_parked => Err(Reconnect),
             _ => Ok(Vec::new()),
         }
     }

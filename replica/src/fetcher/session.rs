@@ -66,6 +66,8 @@ pub(super) struct Session {
     /// The session epoch of the next request; 0 starts a new session.
     pub(super) epoch: i32,
     pub(super) mode: Mode,
+    /// Whether the leader may park the last request.
+    pub(super) may_be_parked: bool,
     /// This broker's epoch in the last request.
     pub(super) broker_epoch: Option<BrokerEpoch>,
     /// The partitions that the leader has in the session.
@@ -170,6 +172,7 @@ impl Session {
             .with_topics(topics(changes.listed, limit(limits.partition_max_bytes)))
             .with_forgotten_topics_data(forgotten(changes.forgotten));
         self.epoch = self.epoch.checked_add(1).unwrap_or(1);
+        self.may_be_parked = limits.max_wait_ms > 0;
         self.broker_epoch = Some(broker_epoch);
         self.asked_at = Some(now);
         if has_response {

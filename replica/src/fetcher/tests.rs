@@ -156,6 +156,27 @@ fn a_leader_that_does_not_confirm_the_stream_gets_one_fetch_after_each_sync() {
 }
 
 #[test]
+fn a_new_partition_ends_the_parked_offer_to_a_leader_without_room_for_a_session() {
+    let test = TestReplicas::with_config(&[]);
+    let parts = test.replicas.fetcher_parts();
+    test.create_topic("t", 3);
+    follow(&test, 0, EPOCH);
+    let mut fetcher = new_fetcher(0);
+    assert_eq!(ask(&test, &mut fetcher, 0)[0].max_wait_ms, 0);
+    follow(&test, 1, EPOCH);
+    assert!(ask(&test, &mut fetcher, 0).is_empty());
+    let times = Times {
+        now: test.now,
+        now_ms: 1,
+    };
+    let without_session = FetchResponse::default();
+    fetcher.received(&parts, without_session, times).unwrap();
+    assert!(ask(&test, &mut fetcher, 0)[0].max_wait_ms > 0);
+    follow(&test, 2, EPOCH);
+    assert_eq!(fetcher.requests(&parts, test.now).err(), Some(Reconnect));
+}
+
+#[test]
 fn a_new_connection_lists_only_what_is_durable() {
     let test = TestReplicas::with_config(&[]);
     let (_, mut fetcher) = following(&test, EPOCH);
@@ -301,6 +322,16 @@ fn restart_at(test: &TestReplicas, fetcher: &mut Fetcher, offset: i64) {
         (test.partition("t", 0).topic_id, 0),
         ListOffsetsResponse::default().with_topics(vec![topic]),
     );
+}
+
+#[test]
+fn a_fetcher_that_is_closed_checkpoints_the_log_start_that_it_has_changed() {
+    let test = TestReplicas::with_config(&[]);
+    let (_, mut fetcher) = lost(&test, EPOCH);
+    restart_at(&test, &mut fetcher, 400);
+    fetcher.close(&test.replicas.fetcher_parts());
+    let saved = read_offsets(&*test.disks[0], LOG_START_OFFSETS).unwrap();
+    assert_eq!(Vec::from_iter(saved.unwrap().into_values()), [Offset(400)]);
 }
 
 #[test]

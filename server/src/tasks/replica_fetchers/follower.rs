@@ -2,6 +2,7 @@
 //! finished sync and a change of its partitions, so it can send while its fetches are parked.
 
 use std::io;
+use std::net::TcpStream;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -116,6 +117,12 @@ impl Task for Follower {
     }
 }
 
+impl Drop for Follower {
+    fn drop(&mut self) {
+        self.fetcher.close(&self.parts);
+    }
+}
+
 impl Follower {
     pub(super) fn new(
         parts: &FetcherParts,
@@ -165,7 +172,8 @@ impl Follower {
             None => self.connect(Line::Fetches)?,
         };
         let requests = requests.iter().map(|one| (&one.request, one.has_response));
-        self.client.insert(client).send(FETCH_VERSION, requests)
+        let client = self.client.insert(client);
+        client.send(FETCH_VERSION, requests, is_writable)
     }
 
     /// Waits until the fetcher has something to do. Returns whether the socket must be read.
@@ -240,5 +248,50 @@ impl Follower {
         client.set_response_timeout(self.response_timeout())?;
         self.interrupts.connections.lock()[line as usize] = Some(client.hang_up()?);
         Ok(client)
+    }
+}
+
+/// Waits until the socket is writable or readable, and returns whether it is writable.
+fn is_writable(socket: &TcpStream) -> io::Result<bool> {
+    let mut polled = [PollFd::new(socket, PollFlags::IN | PollFlags::OUT)];
+    let timeout = Timespec::try_from(ANSWER_MAX).ok();
+    match rustix::io::retry_on_intr(|| poll(&mut polled, timeout.as_ref()))? {
+        0 => Err(io::ErrorKind::TimedOut.into()),
+        _ => Ok(polled[0].revents().contains(PollFlags::OUT)),
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::io::Write as _;
+    use std::net::TcpListener;
+
+    use bytes::Bytes;
+    use ottla_protocol::messages::{FetchRequest, FetchResponse, encode_response};
+
+    use super::*;
+
+    #[test]
+    fn a_large_request_reaches_a_leader_that_first_sends_a_large_response() {
+        // This is more than the buffers of both sockets hold.
+        let large = Bytes::from(vec![7; 16 << 20]);
+        let request = FetchRequest::default().with_unknown_tagged_field(9_999, large.clone());
+        let response = FetchResponse::default().with_unknown_tagged_field(9_999, large);
+        let frame = encode_response(2, FETCH_VERSION, &response).unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let leader = std::thread::spawn(move || {
+            let (mut socket, _) = listener.accept().unwrap();
+            socket.write_all(&frame).unwrap();
+            io::copy(&mut socket, &mut io::sink()).unwrap()
+        });
+        let mut client = Client::connect(&address, "test", ANSWER_MAX).unwrap();
+        let sent = client.send(FETCH_VERSION, [(&request, true)], is_writable);
+        sent.unwrap();
+        let received: FetchResponse = client.receive(FETCH_VERSION).unwrap();
+        assert!(received == response);
+        drop(client);
+        assert!(leader.join().unwrap() > 16 << 20);
     }
 }
