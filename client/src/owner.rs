@@ -54,7 +54,9 @@ pub fn take_over(cluster: &mut Cluster, kind: MarkerKind) -> Outcome<(Ownership,
         if state.role == Role::Writer && !state.awaits_take_over() {
             return Ok((state, requested.is_some()));
         }
-        if state.awaits_take_over() && requested != Some(state.disputes) {
+        // A cluster without tables looks at their store only when it is asked to.
+        let is_unused = kind == MarkerKind::Tables && state.role == Role::Undecided;
+        if (is_unused || state.awaits_take_over()) && requested != Some(state.disputes) {
             request(cluster, kind, state.disputes)?;
             requested = Some(state.disputes);
         }

@@ -3,9 +3,11 @@
 use clap::{Args, Subcommand};
 use ottla_client::cluster::Cluster;
 use ottla_client::error::Reason;
+use ottla_client::owner::ownership;
 use ottla_client::state::Remote;
 use ottla_protocol::types::TopicId;
 use ottla_state::time_text;
+use ottla_store::MarkerKind;
 use ottla_table::metadata::{Snapshot, summary};
 use ottla_table::verify::{Report, Verdict, verify};
 use ottla_table::{Gap, Head, Part, Properties, Source, TableStore, Tables};
@@ -27,6 +29,8 @@ pub(crate) enum TableCommand {
     Snapshots(TableArgs),
     /// Read a topic's table, and compare every row with the topic at the snapshot's cut
     Verify(VerifyArgs),
+    /// Remove the tag that keeps a snapshot since a take-over, so that its rows are deleted
+    Release(ReleaseArgs),
 }
 
 #[derive(Debug, Args)]
@@ -50,6 +54,14 @@ pub(crate) struct VerifyArgs {
     snapshot: Option<i64>,
 }
 
+#[derive(Debug, Args)]
+pub(crate) struct ReleaseArgs {
+    #[command(flatten)]
+    table: TableArgs,
+    /// The tag, as `ottla table snapshots` shows it
+    tag: String,
+}
+
 pub(crate) fn run(command: &TableCommand, client: &ClientArgs) -> Outcome {
     let mut cluster = client.connect()?;
     match command {
@@ -65,6 +77,41 @@ pub(crate) fn run(command: &TableCommand, client: &ClientArgs) -> Outcome {
             Ok(())
         }
         TableCommand::Verify(args) => run_verify(args, &mut cluster, client),
+        TableCommand::Release(args) => release(args, &mut cluster),
+    }
+}
+
+fn release(args: &ReleaseArgs, cluster: &mut Cluster) -> Outcome {
+    let (topic, tag) = (&args.table.topic, &args.tag);
+    let (store, head) = args.table.open(cluster)?;
+    if !head.metadata.has_tag(tag) {
+        let what = format!("the table of \"{topic}\" has no tag {tag}");
+        return Err(Fault::new(Reason::NoTable.id(), Exit::NotFound, what)
+            .hint("`ottla table snapshots TOPIC` lists the tags"));
+    }
+    let state = ownership(cluster, MarkerKind::Tables)?.unwrap_or_default();
+    if state.dispute().is_some() {
+        return Err(disputed());
+    }
+    store.release(tag)?;
+    notice!("the tag {tag} is removed, so its snapshot expires");
+    Ok(())
+}
+
+fn disputed() -> Fault {
+    let what = "the table may be that of another cluster".to_owned();
+    Fault::new(Reason::TableConflict.id(), Exit::Unhealthy, what)
+        .why("another writer has used the store, or this cluster's data was put back")
+        .hint("follow the next step that `ottla cluster health` shows")
+}
+
+/// Fails if the rows may be from another log. A user who may not ask gets the comparison.
+fn check_is_own(properties: &Properties, cluster: &mut Cluster) -> Outcome {
+    match ownership(cluster, MarkerKind::Tables) {
+        Ok(Some(state)) if state.dispute().is_some() => Err(disputed()),
+        Ok(Some(state)) if state.branch != properties.branch => Err(disputed()
+            .hint("wait for the first commit after the take-over, which rewrites the table")),
+        _ => Ok(()),
     }
 }
 
@@ -145,6 +192,7 @@ fn snapshots(head: &Head) -> Table {
         "at" => snapshot.get(summary::AT),
         "rows" => number(snapshot, summary::ROWS),
         "errors" => number(snapshot, summary::ERRORS),
+        "tag" => head.metadata.tag_of(snapshot).map(str::to_owned),
     }
 }
 
@@ -185,7 +233,9 @@ fn run_verify(args: &VerifyArgs, cluster: &mut Cluster, client: &ClientArgs) -> 
         return Err(Fault::new(Reason::NoTable.id(), Exit::NotFound, what)
             .hint("`ottla table snapshots TOPIC` lists those that have not expired"));
     };
-    check_not_stopped(&Properties::of(&head.metadata)?)?;
+    let properties = Properties::of(&head.metadata)?;
+    check_not_stopped(&properties)?;
+    check_is_own(&properties, cluster)?;
     let meter = Meter::new();
     let watcher = |done, total| {
         meter.show("verifying", done, total);

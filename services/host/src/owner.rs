@@ -23,7 +23,7 @@ use ottla_service::{
     Board, Context, CopyKind, Failure, FailureKind, Job, JobHandle, Lane, Next, Reporter,
     pick_owner,
 };
-use ottla_store::owner::{Checker, Dispute, Markers, Metadata, Ownership};
+use ottla_store::owner::{Checker, Dispute, Markers, Metadata, Ownership, Role};
 use ottla_store::pending::Pending;
 use ottla_store::{Marker, MarkerKind, Store, Threads};
 
@@ -179,8 +179,8 @@ impl OwnerJob {
             MarkerKind::Tables => {
                 let period = match self.commit_interval(&broker, &image) {
                     Some(interval) => TABLES_PERIOD_MAX.min(interval / 10),
-                    // A take-over must also work when the last table is gone.
-                    None if self.metadata.ownership().awaits_take_over() => TABLES_PERIOD_MAX,
+                    // A take-over must also work before the first table, and after the last.
+                    None if self.is_take_over_due() => TABLES_PERIOD_MAX,
                     None => return None,
                 };
                 (Service::Tables, &config.table.id, period)
@@ -193,6 +193,12 @@ impl OwnerJob {
             marker_id: marker_id.clone(),
             period: period.max(TICK),
         })
+    }
+
+    fn is_take_over_due(&self) -> bool {
+        let state = self.metadata.ownership();
+        let is_requested = self.metadata.take_over_request().is_some();
+        state.awaits_take_over() || state.role == Role::Undecided && is_requested
     }
 
     fn commit_interval(&mut self, broker: &Broker, image: &MetadataImage) -> Option<Duration> {

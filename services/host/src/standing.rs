@@ -37,6 +37,13 @@ pub(crate) fn archived_branch(local: &LocalBroker) -> Option<Branch> {
     (state.role != Role::Claiming).then_some(state.branch)
 }
 
+pub(crate) fn ownership(local: &LocalBroker, kind: MarkerKind) -> Ownership {
+    let text = local
+        .get()
+        .and_then(|broker| stored(&broker.metadata.image(), kind, OWNERSHIP));
+    Ownership::decode(&text.unwrap_or_default())
+}
+
 pub(crate) fn stored(image: &MetadataImage, kind: MarkerKind, key: &str) -> Option<Arc<str>> {
     let keys = image.configs.of(&resource(store_name(kind)));
     keys.get(key).cloned()

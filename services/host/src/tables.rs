@@ -25,7 +25,7 @@ use ottla_rows::{Schemas, TopicSchemas};
 use ottla_schema::Schema;
 use ottla_service::{Board, pick_owner};
 use ottla_store::MarkerKind;
-use ottla_store::owner::Standing;
+use ottla_store::owner::{Ownership, Standing};
 use ottla_table::catalog::Catalog;
 use ottla_table::service::{Host, Service, Topic};
 use ottla_table::{Definition, Tables};
@@ -197,6 +197,10 @@ impl Host for BrokerHost {
 
     fn standing(&self) -> Standing {
         crate::standing::standing(&self.local, MarkerKind::Tables)
+    }
+
+    fn ownership(&self) -> Ownership {
+        crate::standing::ownership(&self.local, MarkerKind::Tables)
     }
 
     fn scratch(&self) -> PathBuf {

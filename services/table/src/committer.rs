@@ -16,11 +16,13 @@ use ottla_state::{At, Brokers, StateError};
 use crate::draft::Draft;
 use crate::losses::{Gap, History, Logs, existed_at, link_gaps};
 use crate::metadata::{Metadata, Snapshot};
+use crate::position::Step;
 use crate::properties::{Definition, Properties};
 use crate::store::{Head, Part, TableStore, Tables};
 use crate::sweep::sweep;
 use crate::table::{Source, Table};
 use crate::tracker::Tracker;
+use crate::writer::Writer;
 
 /// A sweep lists all files, so it runs only this many times within the retention, or every hour.
 const SWEEPS_PER_RETENTION: u32 = 16;
@@ -39,6 +41,7 @@ pub struct Committer {
     history: Option<History>,
     /// The id of the marker that the store must have.
     pub(crate) marker: Option<String>,
+    pub(crate) writer: Writer,
 }
 
 impl Committer {
@@ -54,6 +57,7 @@ impl Committer {
             swept: None,
             history: None,
             marker: None,
+            writer: Writer::default(),
         }
     }
 
@@ -85,7 +89,16 @@ impl Committer {
         if cut.topic_id != self.topic_id {
             return Err(StateError::UnknownTopic(self.topic.clone()).into());
         }
-        let mut step = properties.position.step(source.brokers, &cut)?;
+        let head = self.head.as_ref().filter(|_| !is_new);
+        let own = head.and_then(|it| self.writer.own_part(&it.metadata, properties.branch));
+        if definition.is_log() && own.as_ref().is_some_and(|own| own.is_current) {
+            let step = properties.position.step(source.brokers, &cut)?;
+            self.stop_if_lost(source.brokers, &cut, &properties, &step, retention)?;
+        }
+        let mut step = match &own {
+            Some(own) => properties.position.rewrite(source.brokers, &cut, own)?,
+            None => properties.position.step(source.brokers, &cut)?,
+        };
         let had_table = |time_ms: i64| match (&self.history, &self.head) {
             (Some(history), _) if is_new => history(time_ms),
             (_, Some(head)) if !is_new => Ok(existed_at(head, time_ms)),
@@ -97,18 +110,14 @@ impl Committer {
         if is_idle && !has_other_gaps {
             return self.expire(retention);
         }
-        if !step.truncated.is_empty() {
-            let lost = properties
-                .position
-                .lost_partition(source.brokers, &cut, &step)?;
-            if let Some(partition) = lost.filter(|_| definition.is_log()) {
-                // The loss is stored, because retention will remove the evidence from the log.
-                properties.lost = lost;
-                let mut metadata = self.next_metadata(Parent::Head);
-                metadata.properties = properties.to_map();
-                self.commit_metadata(metadata, None, retention)?;
-                return Err(self.store.stopped(partition));
-            }
+        if own.is_some() {
+            let topic = &self.topic;
+            tracing::warn!(
+                topic,
+                "the table may have another writer's rows, so it is rewritten"
+            );
+        } else if !step.truncated.is_empty() {
+            self.stop_if_lost(source.brokers, &cut, &properties, &step, retention)?;
             let topic = &self.topic;
             let from = &step.truncated;
             tracing::warn!(
@@ -130,11 +139,20 @@ impl Committer {
                 Table::load(&self.store, properties, snapshot)?
             }
         };
-        let parent = if is_new { Parent::None } else { Parent::Head };
+        let parent = match own {
+            Some(_) => Parent::Kept,
+            None if is_new => Parent::None,
+            None => Parent::Head,
+        };
+        let branch = self.writer.branch;
         self.commit_snapshot(table, parent, Some(&cut), retention, |table, draft| {
             if !step.truncated.is_empty() {
                 table.properties.truncated = draft.version;
             }
+            if own.is_some() {
+                table.properties.forget_missing(&step.truncated);
+            }
+            table.properties.branch = branch;
             table.properties.note_link_gaps(&gaps);
             match values {
                 Some(values) => table.set_state(draft, source, &cut, step, values)?,
@@ -147,6 +165,30 @@ impl Committer {
             Some(table) => self.commit_snapshot(table, Parent::Head, None, retention, Table::merge),
             None => Ok(()),
         }
+    }
+
+    /// Stops a log table if the step's truncation voids rows of which it has the only copy.
+    fn stop_if_lost(
+        &mut self,
+        brokers: &mut dyn Brokers,
+        cut: &ResolvedCut,
+        properties: &Properties,
+        step: &Step,
+        retention: Duration,
+    ) -> Outcome {
+        let lost = properties.position.lost_partition(brokers, cut, step)?;
+        let Some(partition) = lost.filter(|_| properties.definition.is_log()) else {
+            return Ok(());
+        };
+        // The loss is stored, because retention will remove the evidence from the log.
+        let stopped = Properties {
+            lost,
+            ..properties.clone()
+        };
+        let mut metadata = self.next_metadata(Parent::Head);
+        metadata.properties = stopped.to_map();
+        self.commit_metadata(metadata, None, retention)?;
+        Err(self.store.stopped(partition))
     }
 
     /// Returns the losses of a log table, given the gaps after its position.
@@ -176,7 +218,7 @@ impl Committer {
             .is_none_or(|at| ottla_platform::elapsed(at) >= interval);
         if let Some(head) = self.head.as_ref().filter(|_| is_due) {
             self.swept = None;
-            sweep(&self.store, &head.metadata.snapshots, in_catalog)?;
+            sweep(&self.store, &head.metadata, in_catalog)?;
             self.swept = Some(ottla_platform::now());
         }
         Ok(())
@@ -235,6 +277,7 @@ impl Committer {
             let mut metadata = has_changed.then(|| self.next_metadata(parent));
             if let Some(metadata) = &mut metadata {
                 table.add_snapshot(&mut draft, metadata, cut)?;
+                self.writer.sign(metadata);
                 self.check_marker()?;
                 draft.check()?;
                 self.check_is_in_place()?;
@@ -289,6 +332,11 @@ impl Committer {
     fn next_metadata(&self, parent: Parent) -> Metadata {
         match (&self.head, parent) {
             (Some(head), Parent::Head) => head.metadata.successor(head.version, wall_ms()),
+            (Some(head), Parent::Kept) => {
+                let mut next = head.metadata.successor(head.version, wall_ms());
+                next.keep_current(self.writer.branch);
+                next
+            }
             _ => Metadata::new(self.store.location(Part::Rows)).successor(0, wall_ms()),
         }
     }
@@ -317,6 +365,8 @@ impl Committer {
 #[derive(Clone, Copy)]
 enum Parent {
     Head,
+    /// The head's snapshot gets a tag, because it may have the only copy of another writer's rows.
+    Kept,
     /// The snapshot starts a new table, which replaces the one of the head.
     None,
 }

@@ -23,8 +23,10 @@ pub mod service;
 mod store;
 mod sweep;
 mod table;
+mod tags;
 mod tracker;
 pub mod verify;
+mod writer;
 
 use ottla_client::error::{Error, ErrorKind, Reason};
 use ottla_platform::random_bytes;
@@ -36,6 +38,7 @@ pub use position::Position;
 pub use properties::{Definition, Properties};
 pub use store::{Head, Part, TableStore, Tables};
 pub use table::Source;
+pub use tags::tag_before;
 
 fn random_uuid() -> uuid::Uuid {
     uuid::Builder::from_random_bytes(random_bytes()).into_uuid()

@@ -31,6 +31,8 @@ pub mod summary {
     pub const ERRORS: &str = "ottla.errors";
     pub const DATA_FILES: &str = "total-data-files";
     pub const SIZE_BYTES: &str = "total-files-size";
+    /// The time of the committing cluster's last owner record.
+    pub(crate) const OWNER_RECORD_MS: &str = "ottla.owner.record.ms";
     pub(crate) const ERRORS_OPERATION: &str = "ottla.errors.operation";
 }
 
@@ -53,7 +55,7 @@ pub struct Metadata {
     pub properties: BTreeMap<String, String>,
     pub current_snapshot_id: i64,
     pub refs: Value,
-    /// The oldest snapshot is first, and each is the parent of the next.
+    /// The oldest snapshot is first. Each is the parent of the next, unless it has a tag.
     pub snapshots: Vec<Snapshot>,
     pub snapshot_log: Vec<SnapshotLogEntry>,
     pub metadata_log: Vec<MetadataLogEntry>,
@@ -182,7 +184,10 @@ impl Metadata {
         let snapshot_id = snapshot.snapshot_id;
         self.current_snapshot_id = snapshot_id;
         self.last_sequence_number = snapshot.sequence_number;
-        self.refs = json!({"main": {"snapshot-id": snapshot_id, "type": "branch"}});
+        self.set_ref(
+            "main",
+            json!({"snapshot-id": snapshot_id, "type": "branch"}),
+        );
         self.snapshot_log.push(SnapshotLogEntry {
             timestamp_ms: snapshot.timestamp_ms,
             snapshot_id,
@@ -190,21 +195,31 @@ impl Metadata {
         self.snapshots.push(snapshot);
     }
 
-    /// Returns how many snapshots were replaced more than `retention` ago. The snapshot that was
-    /// current at that time is not one of them.
+    pub(crate) fn set_ref(&mut self, name: &str, reference: Value) {
+        if !self.refs.is_object() {
+            self.refs = json!({});
+        }
+        self.refs[name] = reference;
+    }
+
+    /// Returns how many snapshots of the history were replaced more than `retention` ago. The
+    /// snapshot that was current at that time is not one of them.
     pub(crate) fn expired(&self, retention: Duration, now_ms: i64) -> usize {
         let from_ms = now_ms.saturating_sub(retention.as_millis() as i64);
-        let successors = self.snapshots.iter().skip(1);
+        let successors = self.history().iter().skip(1);
         let old = successors.take_while(|next| next.timestamp_ms <= from_ms);
-        let excess = self.snapshots.len().saturating_sub(SNAPSHOTS_MAX);
+        let excess = self.history().len().saturating_sub(SNAPSHOTS_MAX);
         old.count().max(excess)
     }
 
-    /// Removes the expired snapshots, and the schemas that only they used.
+    /// Removes the expired snapshots that have no tag, and the schemas that only they used.
     pub(crate) fn expire(&mut self, retention: Duration, now_ms: i64) {
         let count = self.expired(retention, now_ms);
-        self.snapshots.drain(..count);
-        let excess = self.snapshot_log.len().saturating_sub(self.snapshots.len());
+        let end = self.snapshots.len() - self.history().len() + count;
+        let old = self.snapshots[..end].iter();
+        let tagged = Vec::from_iter(old.filter(|it| self.tag_of(it).is_some()).cloned());
+        self.snapshots.splice(..end, tagged);
+        let excess = self.snapshot_log.len().saturating_sub(self.history().len());
         self.snapshot_log.drain(..excess);
         let oldest = self.snapshots.first().map_or(0, |one| one.schema_id);
         self.schemas.retain(|schema| schema.schema_id >= oldest);

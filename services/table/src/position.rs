@@ -11,6 +11,8 @@ use ottla_state::topic::ResolvedCut;
 use ottla_state::{Brokers, Cut, Offsets};
 use serde::{Deserialize, Serialize};
 
+use crate::writer::OwnPart;
+
 /// A cut of a topic. It is empty before anything was read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position(Vec<PartitionPosition>);
@@ -185,6 +187,32 @@ impl Position {
     }
 
     pub(crate) fn step(&self, brokers: &mut dyn Brokers, cut: &ResolvedCut) -> Outcome<Step> {
+        self.step_with(brokers, cut, None)
+    }
+
+    /// Like [`Position::step`], from a position that another writer may have reached. Everything
+    /// that the log has is read again.
+    pub(crate) fn rewrite(
+        &self,
+        brokers: &mut dyn Brokers,
+        cut: &ResolvedCut,
+        own: &OwnPart,
+    ) -> Outcome<Step> {
+        let count = cut.bases().len();
+        let shared = Position(self.0.iter().take(count).cloned().collect());
+        let mut step = shared.step_with(brokers, cut, Some(own))?;
+        // The other writer may have added partitions.
+        step.truncated
+            .extend((count..self.0.len()).map(|at| (at as i32, 0)));
+        Ok(step)
+    }
+
+    fn step_with(
+        &self,
+        brokers: &mut dyn Brokers,
+        cut: &ResolvedCut,
+        own: Option<&OwnPart>,
+    ) -> Outcome<Step> {
         let bases = cut.bases();
         if bases.len() < self.0.len() {
             return Err(leader_is_behind(&cut.topic));
@@ -197,7 +225,8 @@ impl Position {
         let answers = cut.positions(brokers, &ends)?;
         for ((partition, old), answer) in (0..).zip(&mut from.0).zip(answers) {
             let readable_from = answer.bounds.log_start.max(answer.bounds.compacted_to);
-            if old.is_truncated(&answer, &cut.topic)?
+            if own.is_some()
+                || old.is_truncated(&answer, &cut.topic)?
                 || readable_from < old.end && old.in_doubt_from(&answer, &cut.topic)?.is_some()
             {
                 old.rewind_to(readable_from);
@@ -222,14 +251,18 @@ impl Position {
                 return Err(leader_is_behind(&cut.topic));
             }
             let removed_to = basis.start.max(cut_positions[at].bounds.compacted_to);
-            let in_doubt_from = match step.truncated.contains_key(&(at as i32)) {
-                true => Some(read[at].whole_from()),
-                false => old.in_doubt_from(&cut_positions[at], &cut.topic)?,
+            let in_doubt_from = match own {
+                Some(own) => own.in_doubt_from(at, &cut_positions[at].bounds),
+                None if step.truncated.contains_key(&(at as i32)) => Some(read[at].whole_from()),
+                None => old.in_doubt_from(&cut_positions[at], &cut.topic)?,
             };
             let in_doubt_from = in_doubt_from.map(|it| old.widen_doubt(it, &cut_positions[at]));
             // The log may have had other records there, which cannot be read any more.
             let in_doubt = in_doubt_from.map(|from| from..old.resume().min(removed_to));
-            for offsets in in_doubt.into_iter().chain(Some(old.resume()..removed_to)) {
+            // A log that was lost uses the offsets of the table's oldest rows again.
+            let replaced = own.map(|own| removed_to..own.start(at));
+            let gaps = [in_doubt, Some(old.resume()..removed_to), replaced];
+            for offsets in gaps.into_iter().flatten() {
                 if !self.0.is_empty() && !offsets.is_empty() {
                     step.missing.push((at as i32, offsets));
                 }

@@ -9,6 +9,7 @@ use base64::prelude::BASE64_STANDARD;
 use ottla_client::error::Outcome;
 use ottla_rows::{Columns, Options};
 use ottla_state::query::{decode, encode};
+use ottla_store::owner::Branch;
 
 use crate::damaged;
 use crate::losses::Gap;
@@ -23,6 +24,7 @@ const POSITION: &str = "ottla.position";
 const MISSING: &str = "ottla.missing";
 const LOST: &str = "ottla.lost";
 const TRUNCATED: &str = "ottla.truncated";
+const BRANCH: &str = "ottla.branch";
 /// Beyond this many ranges of missing records, a new one extends the partition's last.
 const MISSING_MAX: usize = 100;
 
@@ -66,6 +68,8 @@ pub struct Properties {
     pub(crate) truncated: i64,
     /// A partition whose log was lost. It stops a log table, which has the only copy.
     pub lost: Option<i32>,
+    /// The branch of the store's owner whose log the rows are from.
+    pub branch: Branch,
 }
 
 impl Properties {
@@ -78,6 +82,7 @@ impl Properties {
             missing: Vec::new(),
             truncated: 0,
             lost: None,
+            branch: Branch::FIRST,
         }
     }
 
@@ -95,6 +100,7 @@ impl Properties {
                 missing: serde_json::from_str(get(MISSING)?).ok()?,
                 truncated: get(TRUNCATED)?.parse().ok()?,
                 lost: serde_json::from_str(get(LOST)?).ok()?,
+                branch: Branch(get(BRANCH).map_or(Some(0), |it| it.parse().ok())?),
             })
         };
         let why = "its properties were changed, or are those of a later release";
@@ -112,7 +118,21 @@ impl Properties {
             (TRUNCATED, self.truncated.to_string()),
             (LOST, serde_json::json!(self.lost).to_string()),
         ];
-        BTreeMap::from(all.map(|(key, value)| (key.to_owned(), value)))
+        let mut map = BTreeMap::from(all.map(|(key, value)| (key.to_owned(), value)));
+        if !self.branch.is_first() {
+            map.insert(BRANCH.to_owned(), self.branch.to_string());
+        }
+        map
+    }
+
+    /// Forgets another writer's losses in the offsets that are read again, by partition.
+    pub(crate) fn forget_missing(&mut self, from: &BTreeMap<i32, i64>) {
+        self.missing.retain_mut(|(partition, offsets)| {
+            offsets.end = offsets
+                .end
+                .min(from.get(&*partition).copied().unwrap_or(i64::MAX));
+            offsets.start < offsets.end
+        });
     }
 
     /// Adds a range, and joins it with those that it touches.

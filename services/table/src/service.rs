@@ -30,7 +30,7 @@ use ottla_rows::Schemas;
 use ottla_service::{
     Board, Context, CopyKind, Failure, FailureKind, Job, JobHandle, Lane, Next, Reporter,
 };
-use ottla_store::owner::Standing;
+use ottla_store::owner::{Ownership, Standing};
 use parking_lot::Mutex;
 
 use crate::catalog::Catalog;
@@ -58,6 +58,8 @@ pub trait Host: Send + Sync + 'static {
     fn marker(&self) -> Option<String>;
     /// Returns what this broker may do with the store.
     fn standing(&self) -> Standing;
+    /// Returns what the cluster knows about the store's owner.
+    fn ownership(&self) -> Ownership;
     /// Returns a folder for temporary files.
     fn scratch(&self) -> PathBuf;
     /// Allows retention and compaction to remove the records below these offsets, in logs that
@@ -164,11 +166,16 @@ impl Shared {
     fn accept(&self, status: &Mutex<Status>, marker: &str, head: &Head) -> Outcome {
         self.tables.check_marker(marker)?;
         let properties = Properties::of(&head.metadata)?;
+        let branch = self.host.ownership().branch;
         // The lock keeps the hold at the version that the status names.
         let mut status = status.lock();
         let id = status.topic.id;
         if properties.definition.is_log() {
             self.had_log_table.lock().insert(id);
+        }
+        // The offsets of another branch say nothing about this log, until a commit rewrites them.
+        if properties.branch != branch {
+            return Ok(());
         }
         status.note_head(head, &properties);
         self.host.release(id, properties.position.needed_from());

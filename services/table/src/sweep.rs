@@ -3,24 +3,27 @@
 //! A file's name has the version for which it was written, and a file that has left the table never
 //! returns. So a file that is not newer than the oldest snapshot, and not part of it, is in no
 //! snapshot and cannot enter one. No clock is involved, and any committer may sweep at any time.
+//! The snapshots that only a tag keeps are not counted here, and their files stay.
 
 use std::collections::BTreeSet;
 
 use ottla_client::error::Outcome;
 
 use crate::files::Listing;
-use crate::metadata::Snapshot;
+use crate::metadata::{Metadata, Snapshot};
 use crate::store::{Part, TableStore, relative, version_of};
 
 const FOLDERS: [&str; 2] = ["data", "manifests"];
 
 /// Sweeps, after checking that the newest snapshot has all its files. It keeps the files of
-/// `in_catalog` and of all later snapshots, even if they have expired.
+/// `in_catalog` and of all later snapshots, even if they have expired, and those of tags.
 pub(crate) fn sweep(
     store: &TableStore,
-    snapshots: &[Snapshot],
+    metadata: &Metadata,
     in_catalog: Option<&Snapshot>,
 ) -> Outcome {
+    let snapshots = metadata.history();
+    let tagged = &metadata.snapshots[..metadata.snapshots.len() - snapshots.len()];
     let Some((oldest, newest)) = snapshots.first().zip(snapshots.last()) else {
         return Ok(());
     };
@@ -39,8 +42,8 @@ pub(crate) fn sweep(
         if snapshots.len() > 1 {
             used = paths(store, part, oldest)?;
         }
-        if let Some(expired) = expired {
-            used.extend(paths(store, part, expired)?);
+        for kept in tagged.iter().chain(expired) {
+            used.extend(paths(store, part, kept)?);
         }
         for path in stored.difference(&used) {
             let version = path.split_once('/').and_then(|(_, name)| version_of(name));

@@ -62,8 +62,11 @@ impl Table {
         source: &mut Source<'_>,
         cut: &ResolvedCut,
         step: Step,
-        values: Vec<Offsets>,
+        mut values: Vec<Offsets>,
     ) -> Outcome {
+        // Another writer may have added partitions.
+        let partitions = values.len();
+        values.resize_with(partitions.max(self.values.len()), Offsets::default);
         self.values.resize_with(values.len(), Offsets::default);
         let mut removed = Vec::new();
         let mut added = Vec::new();
@@ -84,6 +87,8 @@ impl Table {
             files.delete_records(&removed);
             files.remove_wasteful(&mut added, draft.store.file_bytes());
         }
+        values.truncate(partitions);
+        added.truncate(partitions);
         self.values = values;
         self.properties.position = step.to;
         self.write_rows(draft, source, cut, &added)

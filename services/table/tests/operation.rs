@@ -171,6 +171,51 @@ impl Node {
     }
 }
 
+/// The tables after a conflict.
+impl Node {
+    fn reports(&self, id: &str) -> Result<()> {
+        eventually(|| {
+            let health = ottla(self.broker.bootstrap(), "cluster health")?.all();
+            ensure!(health.contains(id), "{health}");
+            Ok(())
+        })
+    }
+
+    /// Runs `work`, and then puts the data directory back to what it was before.
+    fn undo(self, work: impl FnOnce(&Node) -> Result<()>) -> Result<Node> {
+        let (settings, old) = (self.broker.stop()?, self.folder.path().join("old"));
+        let mut copy = Command::new("cp");
+        copy.arg("-aT").arg(settings.data()).arg(&old);
+        ensure!(run(&mut copy, b"")?.status.success());
+        let broker = Broker::start(settings)?;
+        let node = Node { broker, ..self };
+        work(&node)?;
+        let settings = node.broker.stop()?;
+        std::fs::remove_dir_all(settings.data())?;
+        std::fs::rename(old, settings.data())?;
+        let broker = Broker::start(settings)?;
+        let node = Node { broker, ..node };
+        eventually(|| {
+            let verified = ottla(node.broker.bootstrap(), "table verify t")?;
+            let is_named = verified.all().contains("another writer has used the store");
+            ensure!(
+                verified.status.code() == Some(8) && is_named,
+                "{}",
+                verified.all()
+            );
+            Ok(())
+        })?;
+        node.reports("store_conflict")?;
+        Ok(node)
+    }
+
+    fn take_over(&self) -> Result<String> {
+        let output = ottla(self.broker.bootstrap(), "backup take-over")?;
+        ensure!(output.status.success(), "{}", output.all());
+        Ok(output.all())
+    }
+}
+
 fn flip_byte(path: &Path, at: impl FnOnce(usize) -> usize) -> Result<()> {
     let mut bytes = std::fs::read(path)?;
     let at = at(bytes.len());
@@ -215,6 +260,83 @@ fn retention_waits_for_a_log_table_whose_store_is_down_and_producers_do_not() ->
         );
     }
     Ok(())
+}
+
+#[test]
+fn a_take_over_replaces_the_rows_of_another_writer_and_keeps_them_until_a_release() -> Result<()> {
+    for (kind, old) in [(LOG, "1 2"), (STATE, "2")] {
+        let node = Node::start(&[kind, ("ottla.table.snapshot.retention.ms", "1000")])?;
+        node.change(0, "a=1 b=2")?;
+        node.has("1 2")?;
+        node.run("topic trim t:0 --before 1 --yes")?;
+        // The restart writes an owner record that is later than the trim.
+        let node = node.restart()?;
+        node.change(0, "c=3")?;
+        node.has(&format!("{old} 3"))?;
+        let node = node.undo(|other| {
+            other.change(0, "d=other e=other")?;
+            other.wait_for_rows(&format!("{old} 3 other other"))
+        })?;
+        let theirs = reader::snapshots(&node.tables())?.pop().unwrap();
+        let rows = reader::rows(&theirs)?;
+        node.change(0, "d=4 f=5 g=6")?;
+        ensure!(node.take_over()?.contains("before_branch_1"));
+        node.has(&format!("{old} 3 4 5 6"))?;
+        node.has_no_problem()?;
+
+        let rewritten = reader::snapshots(&node.tables())?.pop().unwrap();
+        node.change(1, "h=7")?;
+        let is_swept = |snapshot: &serde_json::Value| {
+            eventually(|| {
+                ensure!(!Path::new(reader::text(&snapshot["manifest-list"])).exists());
+                Ok(())
+            })
+        };
+        is_swept(&rewritten)?;
+        ensure!(reader::snapshots(&node.tables())?[0] == theirs);
+        ensure!(reader::rows(&theirs)? == rows);
+        ensure!(node.run("table snapshots t")?.contains("before_branch_1"));
+        ensure!(node.run("table release t main").is_err());
+        node.run("table release t before_branch_1")?;
+        is_swept(&theirs)?;
+        node.has(&format!("{old} 3 4 5 6 7"))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn the_offsets_of_another_writer_release_no_record_and_hide_no_loss() -> Result<()> {
+    let node = Node::start(&[LOG])?;
+    node.change(0, "a=1")?;
+    node.has("1")?;
+    let node = node.undo(|other| {
+        other.change(0, "b=other c=other d=other")?;
+        other.wait_for_rows("1 other other other")
+    })?;
+    node.change(0, "b=2 c=3 d=4 e=5")?;
+    node.run("topic trim t:0 --before 2 --yes")?;
+    node.configure(EXPIRING.0, EXPIRING.1)?;
+    node.take_over()?;
+    node.has_missed("1 other 3 4 5", "1 to 1")
+}
+
+#[test]
+fn a_rebuilt_cluster_takes_the_store_over_before_it_has_a_table() -> Result<()> {
+    let same_id = |it: Settings| it.with_env("CLUSTER_ID", "cHJvZHVjdGlvbi1vdHRsYQ");
+    let node = Node::start_with(&[LOG], same_id)?;
+    node.change(0, "a=1")?;
+    node.has("1")?;
+    let settings = node.broker.stop()?;
+    std::fs::remove_dir_all(settings.data())?;
+    let broker = Broker::start(settings)?;
+    let node = Node { broker, ..node };
+    let said = node.take_over()?;
+    ensure!(
+        said.contains("now owns the tables, and writes branch 1"),
+        "{said}"
+    );
+    client::create_topic(node.broker.bootstrap(), "t", 1, &[LOG])?;
+    eventually(|| node.run("table describe t")).map(drop)
 }
 
 #[test]

@@ -3,9 +3,10 @@
 use ottla_config::alter::Operation;
 use ottla_controller::MetadataImage;
 use ottla_controller::command::{ConfigAlteration, ConfigChange, ConfigOp};
+use ottla_controller::version::Level;
 use ottla_protocol::messages::describe_configs_response::DescribeConfigsResourceResult as Row;
 use ottla_protocol::messages::incremental_alter_configs_request::AlterableConfig;
-use ottla_protocol::owner::{OWNERSHIP, TAKE_OVER};
+use ottla_protocol::owner::{OWNERSHIP, TABLES, TAKE_OVER};
 
 use crate::errors::Failure;
 use crate::handlers::wire::{owned, text};
@@ -27,7 +28,9 @@ pub(super) fn change(
     changes: &[AlterableConfig],
 ) -> Result<ConfigAlteration, Failure> {
     let resource = resource(store);
-    if !image.configs.of(&resource).contains_key(OWNERSHIP) {
+    // The brokers leave the store of the tables alone until there is a table, or such a request.
+    let may_be_unused = store == TABLES && Level::of(image) >= Level::OWNERS;
+    if !may_be_unused && !image.configs.of(&resource).contains_key(OWNERSHIP) {
         return Err(Failure::invalid_request(
             "the cluster has no such store, or has not reached it yet",
         ));

@@ -1,8 +1,10 @@
 //! `ottla backup take-over`.
 
+use ottla_client::cluster::Cluster;
 use ottla_client::owner::{ownership, store_name, take_over};
 use ottla_store::MarkerKind;
-use ottla_store::owner::{Dispute, Ownership};
+use ottla_store::owner::{Cause, Dispute, Ownership};
+use ottla_table::tag_before;
 
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
@@ -10,18 +12,12 @@ use crate::output::{OutputFormat, Table, cells, notice, put};
 
 pub(super) fn run(client: &ClientArgs) -> Outcome {
     let mut cluster = client.connect()?;
-    let mut has_archive = false;
-    for broker in cluster.broker_ids()? {
-        let url = cluster.broker_config(broker, "ottla.archive.url")?;
-        has_archive = url.is_some_and(|url| !url.is_empty());
-        if has_archive {
-            break;
-        }
-    }
-    let tables = ownership(&mut cluster, MarkerKind::Tables)?;
+    let has_archive = has_key(&mut cluster, "ottla.archive.url")?;
+    let has_tables = ownership(&mut cluster, MarkerKind::Tables)?.is_some()
+        || has_key(&mut cluster, "ottla.table.url")?;
     let kinds = [
         has_archive.then_some(MarkerKind::Archive),
-        tables.map(|_| MarkerKind::Tables),
+        has_tables.then_some(MarkerKind::Tables),
     ];
     if kinds.iter().all(Option::is_none) {
         let what = "the cluster has no archive and no tables";
@@ -42,14 +38,40 @@ pub(super) fn run(client: &ClientArgs) -> Outcome {
         }
         let had_conflict =
             before.dispute() == Some(Dispute::Conflict) || before.branch != state.branch;
-        if is_new && had_conflict && kind == MarkerKind::Archive {
-            name_rivals(&state);
+        if is_new && had_conflict {
+            match kind {
+                MarkerKind::Archive => name_rivals(&state),
+                MarkerKind::Tables => name_kept_snapshots(&state),
+            }
         }
     }
     if client.output != OutputFormat::Table {
         table.print(client.output);
     }
     Ok(())
+}
+
+fn has_key(cluster: &mut Cluster, key: &str) -> Outcome<bool> {
+    for broker in cluster.broker_ids()? {
+        let value = cluster.broker_config(broker, key)?;
+        if value.is_some_and(|value| !value.is_empty()) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// A cluster that has never written to the store has no table in it.
+fn name_kept_snapshots(state: &Ownership) {
+    if state.claim().is_some_and(|it| it.cause != Cause::TakeOver) {
+        let tag = tag_before(state.branch);
+        notice!(
+            "each table is now rewritten from this cluster's log. The rows of the other writer, \
+             which may be this cluster before its data was put back, stay in the snapshot with the \
+             tag {tag}. `ottla table snapshots TOPIC` shows it, and it does not expire until you \
+             run `ottla table release TOPIC {tag}`"
+        );
+    }
 }
 
 /// The other side of a conflict may be this cluster itself, before its data was put back.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Branch, Record, Standing};
+use super::{Branch, Claim, Record, Standing};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -82,6 +82,12 @@ impl Ownership {
             Role::Claiming => Some(Dispute::Conflict),
             Role::Stranger => Some(Dispute::Stranger),
         }
+    }
+
+    /// Returns how this cluster's branch began. The first branch has no claim.
+    pub fn claim(&self) -> Option<Claim> {
+        let mut claims = self.last.as_ref()?.claims.iter().copied();
+        claims.find(|claim| claim.branch == self.branch)
     }
 
     /// Whether a take-over would end a dispute, or the wait after a move.

@@ -150,7 +150,7 @@ impl Remote {
 
     /// Returns our snapshots that are newer than all of the catalog's.
     fn lacking<'a>(&self, ours: &'a Metadata) -> &'a [Snapshot] {
-        let all = &ours.snapshots;
+        let all = ours.history();
         let known = all.partition_point(|one| one.sequence_number <= self.last_sequence_number);
         &all[known.max(all.len().saturating_sub(SNAPSHOTS_PER_COMMIT))..]
     }
@@ -181,7 +181,7 @@ impl Remote {
 
 /// Returns the sequence number of the oldest snapshot.
 fn oldest(ours: &Metadata) -> i64 {
-    ours.snapshots.first().map_or(0, |one| one.sequence_number)
+    ours.history().first().map_or(0, |one| one.sequence_number)
 }
 
 /// Compares fields or types. A catalog may add properties, drop comments, and write

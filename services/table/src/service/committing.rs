@@ -15,6 +15,7 @@ use super::{POLL_INTERVAL, Shared, Topic, failure};
 use crate::committer::Committer;
 use crate::losses::{cluster_at, had_log_table};
 use crate::table::Source;
+use crate::writer::Writer;
 
 pub(super) struct Committing {
     shared: Arc<Shared>,
@@ -57,7 +58,7 @@ impl Committing {
         }))
     }
 
-    fn commit(&mut self, topic: &Topic, context: &Context) -> Outcome {
+    fn commit(&mut self, topic: &Topic, writer: Writer, context: &Context) -> Outcome {
         let shared = &self.shared;
         let mut cluster = shared.host.connect()?;
         let marker = match shared.host.marker() {
@@ -71,6 +72,7 @@ impl Committing {
         let known = self.committer.take();
         let mut committer = known.unwrap_or_else(|| self.new_committer(topic));
         committer.marker = Some(marker.clone());
+        committer.writer = writer;
         let mut last = None;
         // A query that waits for a broker repeats its numbers.
         let watcher = |done: u64, total: u64| {
@@ -114,6 +116,8 @@ impl Committing {
 
 impl Job for Committing {
     fn step(&mut self, context: &Context) -> Result<Next, Failure> {
+        // This is read first, so that no commit has a branch whose conflict has not ended.
+        let writer = Writer::of(&self.shared.host.ownership());
         if self.shared.is_paused() {
             return Ok(Next::Idle(POLL_INTERVAL));
         }
@@ -122,7 +126,7 @@ impl Job for Committing {
         status.progressed_at = began;
         let topic = status.topic.clone();
         drop(status);
-        if let Err(error) = self.commit(&topic, context) {
+        if let Err(error) = self.commit(&topic, writer, context) {
             if let Reason::StoreFailed | Reason::StoreAccessDenied = error.reason {
                 self.shared.doubts_writes.store(true, Ordering::Relaxed);
             }

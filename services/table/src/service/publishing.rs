@@ -84,7 +84,7 @@ impl Job for Publishing {
         let published = self.catalog.publish(&self.topic, &head);
         published.map_err(|error| of_catalog(failure(error)))?;
         context.reporter.set_deadline(None);
-        let oldest = head.metadata.snapshots.first().cloned();
+        let oldest = head.metadata.history().first().cloned();
         let mut exchange = self.exchange.lock();
         exchange.oldest = oldest.map(|snapshot| (head.metadata.table_uuid, snapshot));
         exchange.pending.take_if(|it| Arc::ptr_eq(it, &head));

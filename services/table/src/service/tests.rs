@@ -82,6 +82,10 @@ impl Host for Hanging {
         *self.standing.lock()
     }
 
+    fn ownership(&self) -> Ownership {
+        Ownership::default()
+    }
+
     fn scratch(&self) -> PathBuf {
         unreachable!("no commit gets a connection")
     }

@@ -166,11 +166,20 @@ impl Oracle {
         let Some(metadata) = folder.metadata()? else {
             return Ok(None);
         };
-        let snapshots = list(&metadata["snapshots"]).iter();
+        let refs = metadata["refs"].as_object().context("it has no refs")?;
+        let is_tagged = |snapshot: &&Value| {
+            let mut tags = refs.values().filter(|it| it["type"] == "tag");
+            tags.any(|it| it["snapshot-id"] == snapshot["snapshot-id"])
+        };
+        let all = list(&metadata["snapshots"]);
+        let snapshots = all.iter().filter(|it| !is_tagged(it));
         let oldest = snapshots.min_by_key(|it| it["sequence-number"].as_i64());
         let oldest = oldest.context("it has no snapshot")?;
-        let files = self.files(folder, oldest)?;
-        let used = [files.manifests, files.data, files.deletes].concat();
+        let mut used = Vec::new();
+        for snapshot in all.iter().filter(is_tagged).chain([oldest]) {
+            let files = self.files(folder, snapshot)?;
+            used.extend([files.manifests, files.data, files.deletes].concat());
+        }
         for inner in ["data", "manifests"] {
             for name in folder.names(inner) {
                 let written_for = name.split('-').next().unwrap_or_default().parse::<i64>()?;
