@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use ottla_controller::command::{
     AlterPartitions, CreateTopics, NewTopic, RegisterBroker, TopicDefaults, TopicRef,
 };
-use ottla_controller::record::BrokerEpoch;
+use ottla_controller::record::{BrokerEpoch, SecurityRecord};
 use ottla_controller::{Command, MetadataRecord};
 use ottla_protocol::messages::fetch_request::ReplicaState;
 use ottla_protocol::types::BrokerId as NodeId;
@@ -354,12 +354,14 @@ fn a_revoked_right_ends_the_reading_of_idle_and_active_partitions() {
         permission: acl::Permission::Deny,
     };
     let world = Arc::clone(&client.wire.world);
-    world.apply_records(&[MetadataRecord::Acl(denial.clone())]);
+    world.apply_records(&[MetadataRecord::Security(SecurityRecord::Acl(
+        denial.clone(),
+    ))]);
     for _ in 0..2 {
         assert_eq!(client.fetch(&[]), [(0, 29, -1, false), (1, 29, -1, false)]);
     }
     client.append(0);
-    world.apply_records(&[MetadataRecord::RemoveAcl(denial)]);
+    world.apply_records(&[MetadataRecord::Security(SecurityRecord::RemoveAcl(denial))]);
     assert_eq!(client.fetch(&[]), [(0, 0, 1, true), (1, 0, 1, true)]);
 }
 
