@@ -166,7 +166,8 @@ fn run_seconds(
 
 #[test]
 fn a_minute_costs_an_active_partition_no_sync_of_its_own_and_few_changes() {
-    const ACTIVE: u64 = 100;
+    // The directory itself needs about 60 syncs a minute, mostly for its checkpoint files.
+    const ACTIVE: u64 = 200;
     let mut test = TestReplicas::with_config(&[("ottla.durability", "memory")]);
     test.create_topic("t", ACTIVE as i32);
     test.configure("t", "retention.ms", "-1");

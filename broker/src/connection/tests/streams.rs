@@ -94,10 +94,13 @@ impl Pair {
         }
     }
 
-    /// Appends and syncs a batch of that size on the leader.
+    /// Appends a batch of that size on the leader, and syncs it there if its class requires that.
     fn append(&self, topic: &str, size_bytes: usize) {
-        self.wire.world.append(topic, 0, &[&vec![7; size_bytes]]);
-        self.wire.world.settle();
+        let leader = &self.wire.world;
+        leader.append(topic, 0, &[&vec![7; size_bytes]]);
+        if leader.partition(topic, 0).waits_for_disk() {
+            leader.sync(topic, 0);
+        }
     }
 
     /// Sends the follower's requests, and gives it all responses that the leader then has.

@@ -39,6 +39,8 @@ fn the_journal_reads_nothing_back_on_a_leader_or_a_follower() {
                 let mut builder = BatchBuilder::new();
                 builder.append(1, None, Some(b"value"), &[]);
                 let mut batch = builder.build().unwrap();
+                // A client's batch must have the base offset 0.
+                let offset = if origin == Origin::Replica { offset } else { 0 };
                 batch.stamp(Offset(offset), LeaderEpoch(0));
                 batch
             };
