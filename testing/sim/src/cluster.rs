@@ -223,6 +223,9 @@ impl World {
         if needs_memory_class || (defect.is_none() && seed % 8 == 7) {
             plan = plan.in_class_memory();
         }
+        if defect.is_some_and(Defect::needs_three_brokers) {
+            plan.brokers = 3;
+        }
         adapt(&mut plan);
         let clock = Arc::new(SimClock::default());
         let settings = defect.map(Defect::settings).unwrap_or_default();
@@ -266,6 +269,9 @@ impl World {
 
     fn simulate(&mut self, seed: u64) -> Result<(), Violation> {
         self.plan.operator_plan = OperatorPlan::of(&mut self.rng);
+        if self.defect == Some(Defect::ReassignmentsIgnoreMinIsr) {
+            self.plan.operator_plan.reassignments = operator::REASSIGN_EVERY;
+        }
         self.plan_founder(seed);
         if self.plan.is_class_memory {
             self.plan.operator_plan.losses = 0;

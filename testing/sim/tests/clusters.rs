@@ -129,22 +129,29 @@ fn whatever_happens_to_a_cluster_it_keeps_every_promise_and_heals() {
 /// the seed to put here.
 fn first_tried(defect: Defect) -> Option<u64> {
     match defect {
-        Defect::RestartsGoUnnoticed => Some(5),
-        Defect::RestoredVotersElect => Some(45),
-        Defect::LeasesCountFromHearing => Some(5),
-        Defect::AnybodyMayLead => Some(47),
-        Defect::ProposedFollowersDoNotCount => Some(7),
-        Defect::StaleProposalsCount => Some(6),
-        Defect::FollowersDeleteCommitted => Some(6),
-        Defect::StaleJournalsAreReplayed => Some(11),
-        Defect::EmptyDisksVote | Defect::CutsGoByMarkers => Some(3),
-        Defect::SnapshotsMissNewMembers | Defect::SickDisksKeepLeading => Some(2),
-        Defect::ReassignmentsIgnoreMinIsr => Some(5),
-        Defect::DeletionsAreNotRecorded => Some(4),
-        Defect::BrokerIdsAreTrusted
-        | Defect::WindowsAreNotTold
+        Defect::CheckpointsHaveNoTopicIds
+        | Defect::FinishedRangesAreNotStored
+        | Defect::LocksEndEarly
+        | Defect::OneAckIsEnough
         | Defect::TombstonesExpireAlone
-        | Defect::ReleasesAreNotStored => Some(1),
+        | Defect::WindowsAreNotTold => Some(1),
+        Defect::BrokerIdsAreTrusted
+        | Defect::DeletedRecordsStay
+        | Defect::EmptyDisksVote
+        | Defect::FollowersDeleteCommitted
+        | Defect::SnapshotsMissNewMembers => Some(2),
+        Defect::CutsGoByMarkers
+        | Defect::RestartsGoUnnoticed
+        | Defect::StaleJournalsAreReplayed => Some(3),
+        Defect::DeletionsAreNotRecorded => Some(4),
+        Defect::LeasesCountFromHearing => Some(5),
+        Defect::ProposedFollowersDoNotCount
+        | Defect::RestartedReplicasAreNotEligible
+        | Defect::SickDisksKeepLeading => Some(7),
+        Defect::RestoredVotersElect => Some(9),
+        Defect::AnybodyMayLead => Some(16),
+        Defect::StaleProposalsCount => Some(40),
+        Defect::ReassignmentsIgnoreMinIsr => Some(218),
         _ => None,
     }
 }

@@ -267,6 +267,14 @@ impl Defect {
         )
     }
 
+    /// Whether the defect shows only, or more readily, in a cluster of three brokers.
+    pub(super) fn needs_three_brokers(self) -> bool {
+        matches!(
+            self,
+            Defect::RestoredVotersElect | Defect::ReassignmentsIgnoreMinIsr
+        )
+    }
+
     pub(super) fn settings(self) -> &'static [(&'static str, &'static str)] {
         match self {
             Defect::OneReplicaIsEnough => &[

@@ -23,6 +23,9 @@ use super::faults::fault_interval;
 use super::{Defect, World};
 use crate::model::Violation;
 
+/// At the highest rate, a partition is reassigned once in this many steps on average.
+pub(super) const REASSIGN_EVERY: u32 = 500;
+
 /// How often each kind of operator action occurs: once in that many steps on average, or never if
 /// the value is 0.
 #[derive(Debug, Clone, Default)]
@@ -30,7 +33,7 @@ pub(super) struct OperatorPlan {
     /// Each broker has two log directories.
     pub(super) has_two_dirs: bool,
     pub(super) losses: u32,
-    reassignments: u32,
+    pub(super) reassignments: u32,
     pub(super) full_disks: u32,
     hung_disks: u32,
     /// The rate of attempts to finalise the feature level. If nonzero, the cluster starts at level
@@ -43,7 +46,7 @@ impl OperatorPlan {
         OperatorPlan {
             has_two_dirs: rng.random_ratio(1, 3),
             losses: fault_interval(rng, 300),
-            reassignments: fault_interval(rng, 500),
+            reassignments: fault_interval(rng, REASSIGN_EVERY),
             full_disks: fault_interval(rng, 1_500),
             hung_disks: fault_interval(rng, 1_500),
             upgrades: if rng.random_ratio(1, 5) { 3_000 } else { 0 },
