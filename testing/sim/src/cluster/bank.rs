@@ -40,6 +40,9 @@ const TELLERS: u8 = 4;
 /// The minimum time between the commit of a balance and its use by a teller. A smaller clock skew
 /// preserves the causal order.
 const THINK_MS: i64 = 40;
+/// An audit that is answered goes on to slightly earlier times. The first query spends most of its
+/// time waiting for open transactions and faults to end, and the others need not wait again.
+const TIMES_PER_AUDIT: usize = 4;
 
 struct Bank {
     world: World,
@@ -218,14 +221,26 @@ impl Bank {
     }
 
     fn audit(&mut self) -> Result<(), Violation> {
+        let now_ms = self.world.clock.wall_ms();
+        if self.world.rng.random_ratio(1, 4) && self.books.topics.len() == 1 {
+            return self.audit_at(&At::Latest).map(drop);
+        }
+        let mut time_ms = now_ms - self.world.rng.random_range(1..1_000);
+        for _ in 0..TIMES_PER_AUDIT {
+            if !self.audit_at(&At::Time(time_ms))? {
+                break;
+            }
+            time_ms -= self.world.rng.random_range(10..50);
+        }
+        Ok(())
+    }
+
+    /// Checks the invariant in one state. Returns false if the cluster has not answered.
+    fn audit_at(&mut self, at: &At) -> Result<bool, Violation> {
         self.asked_ms = self.world.clock.wall_ms();
-        let at = match self.world.rng.random_ratio(1, 4) && self.books.topics.len() == 1 {
-            true => At::Latest,
-            false => At::Time(self.asked_ms - self.world.rng.random_range(1..1_000)),
-        };
-        let Ok(state) = self.state(&at) else {
+        let Ok(state) = self.state(at) else {
             self.count("without an answer", true);
-            return Ok(());
+            return Ok(false);
         };
         let value = |key: [u8; 2]| state.get(&key[..]).copied().unwrap_or(0);
         let is_fully_replicated =
@@ -236,7 +251,7 @@ impl Bank {
         self.count("sums", is_causal && accounts.count() > 0);
         self.count("states beyond the skew", !is_causal);
         match is_fully_replicated && (sum == 0 || !is_causal) {
-            true => Ok(()),
+            true => Ok(true),
             false => Err(Violation::Answer {
                 what: format!(
                     "at {at:?}, asked at {}: the sum is {sum} in {state:?}",
