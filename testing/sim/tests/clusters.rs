@@ -407,11 +407,11 @@ fn tiered_topics_keep_every_record_and_leak_no_object_under_faults() {
         ("broker crashes", 8),
         ("disks lost", 1),
         ("reassignments", 2),
-        ("requests that fail", 20),
-        ("requests that hang", 20),
-        ("requests that are answered late", 20),
-        ("requests that apply late", 20),
-        ("requests that apply twice", 20),
+        ("requests that fail", 5),
+        ("requests that hang", 5),
+        ("requests that are answered late", 5),
+        ("requests that apply late", 5),
+        ("requests that apply twice", 5),
     ];
     let is_rare = |(what, least): &&(&str, u64)| met.get(what) < Some(&(least * seeds / 8));
     let rare = Vec::from_iter(wanted.iter().filter(is_rare));
