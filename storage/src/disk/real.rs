@@ -38,6 +38,8 @@ const EMERGENCY_CLOSE_COUNT: usize = 16;
 /// The magic numbers of ext4, XFS and btrfs, whose `syncfs` is known to make all data durable. On
 /// FUSE, for example, Linux answers `syncfs` with success without asking the file system.
 const HONOUR_SYNCFS: [u32; 3] = [0xef53, 0x5846_5342, 0x9123_683e];
+/// The magic number of tmpfs.
+const TMPFS: u32 = 0x0102_1994;
 
 /// `syncfs` also waits for other programs' writes, so this many folders are synced one by one.
 const FOLDERS_SINGLY_MAX: usize = 16;
@@ -52,6 +54,8 @@ struct Shared {
     /// The number of the root's device.
     device: u64,
     honours_syncfs: bool,
+    /// Whether the file system has no disk, so that no sync has anything to write.
+    is_in_memory: bool,
     /// Every `syncfs` of `root` goes through it, because each call consumes an error.
     syncfs: Syncfs,
     /// Without `syncfs`, this descriptor is given up to sync a directory when no other is left.
@@ -84,6 +88,7 @@ impl RealDisk {
             device: rustix::fs::fstat(&descriptor)?.st_dev,
             root: descriptor,
             honours_syncfs,
+            is_in_memory: kind == Ok(TMPFS),
             syncfs: Syncfs::new(honours_syncfs),
             spare: Mutex::new(spare.transpose()?),
             budget: Arc::clone(budget),

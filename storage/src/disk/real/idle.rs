@@ -4,6 +4,7 @@
 //! A file with unsynced writes is synced before the sweep closes it, because the kernel may
 //! otherwise forget a write error. One `syncfs` serves all such files, and each descriptor is then
 //! checked for an error. Where `syncfs` is not reliable, they stay open until their log syncs them.
+//! That does not apply to tmpfs, which has no write-back that could fail.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
@@ -43,7 +44,7 @@ impl Shared {
             registry.values().filter_map(Weak::upgrade).collect()
         };
         let surplus = close(&files, times[0], surplus);
-        if surplus <= UNSYNCED_SLACK || !self.honours_syncfs {
+        if surplus <= UNSYNCED_SLACK || !(self.honours_syncfs || self.is_in_memory) {
             return;
         }
         files.retain(|file| file.is_costly());

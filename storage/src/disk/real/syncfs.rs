@@ -192,7 +192,19 @@ mod tests {
             ottla_testkit::needs::not_checked("syncfs is not used here (set TMPDIR to ext4)");
             return;
         }
-        let files = written(&disk, "f", 700);
+        assert_idle_files_are_closed(&disk, &budget);
+    }
+
+    #[test]
+    fn many_files_that_were_written_once_are_closed_on_tmpfs_too() {
+        let root = tempfile::tempdir_in("/dev/shm").unwrap();
+        let budget = Budget::new(2_000, 4);
+        let disk = RealDisk::open(root.path(), &budget).unwrap();
+        assert_idle_files_are_closed(&disk, &budget);
+    }
+
+    fn assert_idle_files_are_closed(disk: &RealDisk, budget: &Budget) {
+        let files = written(disk, "f", 700);
         for _ in 0..3 {
             disk.close_idle();
         }
