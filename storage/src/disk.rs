@@ -51,7 +51,7 @@ pub use absent::AbsentDisk;
 pub use budget::Budget;
 pub use lock::{DirectoryLock, LockError};
 pub use memory::MemoryDisk;
-pub use mmap::map_large_allocations;
+pub use mmap::{map_large_allocations, release_free_memory};
 pub use overlay::OverlayDisk;
 pub use real::RealDisk;
 

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use ottla_storage::disk::release_free_memory;
+
 use super::round::Begun;
 use super::{FlushQueue, Job};
 use crate::log_dirs::LogDir;
@@ -20,6 +22,8 @@ pub struct CheckpointGroup {
     pub(super) dir: Arc<LogDir>,
     partitions: Vec<Arc<Partition>>,
     begin: Begin,
+    /// Whether the logs that were queued with these fill at least one group.
+    is_among_many: bool,
 }
 
 impl FlushQueue {
@@ -35,6 +39,7 @@ impl FlushQueue {
                 dir: Arc::clone(dir),
                 partitions: chunk.to_vec(),
                 begin,
+                is_among_many: partitions.len() >= GROUP_LOGS_MAX,
             })));
         }
     }
@@ -59,6 +64,10 @@ impl FlushQueue {
             }
         }
         self.run_together(begun);
+        // Each thread that has run a full group would keep megabytes of freed memory.
+        if group.is_among_many && !self.has_checkpoints(&group.dir) {
+            release_free_memory();
+        }
     }
 
     /// Only failures count in the metrics of flushes, because the time of a group is not that of a

@@ -118,6 +118,16 @@ pub fn map_large_allocations() {
     }
 }
 
+/// Returns the allocator's free pages to the operating system. glibc otherwise keeps those that lie
+/// between live blocks. It locks each arena in turn, so call it only after rare, large work.
+pub fn release_free_memory() {
+    // SAFETY: takes a number only, and glibc holds the lock of each arena while it trims that one.
+    #[cfg(target_env = "gnu")]
+    unsafe {
+        libc::malloc_trim(0);
+    }
+}
+
 fn sync_file_range(fd: BorrowedFd<'_>, range: Range<u64>, flags: libc::c_uint) -> io::Result<()> {
     let invalid = |_| io::Error::from(io::ErrorKind::InvalidInput);
     let offset = i64::try_from(range.start).map_err(invalid)?;
