@@ -51,7 +51,7 @@ const REPLICATED_PARTITIONS: i32 = 200;
 
 const COUNTERS: [fn(&Counts) -> f64; 3] = [|c| c.instructions, |c| c.atomics, |c| c.allocations];
 
-/// Returns the values of [`COLUMNS`] per request, for each hot path.
+/// Returns the values of [`COLUMNS`] per request, for each hot path of a single broker.
 pub fn count(places: &Places) -> Result<Vec<(&'static str, [f64; 3])>> {
     let broker = Counted::start(places, 1, Scope::RequestCore)?;
     let mut rows = Vec::new();
@@ -62,14 +62,12 @@ pub fn count(places: &Places) -> Result<Vec<(&'static str, [f64; 3])>> {
         let least = |column| rounds.iter().map(column).fold(f64::INFINITY, f64::min);
         rows.push((name, COUNTERS.map(least)));
     }
-    drop(broker);
-    rows.push((REPLICATED, count_replicated(places).context(REPLICATED)?));
     Ok(rows)
 }
 
 /// Counts a leader whose follower is a real broker. Timing can also save work here, because one
 /// fetch may carry both a batch and the previous high watermark, so the median round is used.
-fn count_replicated(places: &Places) -> Result<[f64; 3]> {
+pub fn count_replicated(places: &Places) -> Result<[f64; 3]> {
     let (leader, follower) = Counted::start_with_other(places, Scope::RequestCore)?;
     let mut step = Topic::produce_replicated(&leader.peer, &follower, REPLICATED_PARTITIONS)?;
     let rounds = leader.rounds(&mut step, ROUNDS, STEPS)?;
