@@ -67,7 +67,10 @@ fn requests_of_the_hot_paths_execute_what_is_recorded() {
             *least = std::array::from_fn(|column| least[column].min(counts[column]));
         }
     }
-    counted.push((REPLICATED, instructions::count_replicated(&places()).unwrap()));
+    counted.push((
+        REPLICATED,
+        instructions::count_replicated(&places()).unwrap(),
+    ));
     let mut table = format!("{conditions}\t{}\n", COLUMNS.join("\t"));
     for (path, [instructions, atomics, allocations]) in &counted {
         table += &format!("{path}\t{instructions:.0}\t{atomics:.1}\t{allocations:.1}\n");

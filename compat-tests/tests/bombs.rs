@@ -101,7 +101,9 @@ fn peak_bytes(pid: u32) -> Result<u64> {
 
 #[test]
 fn bombs_of_every_codec_are_refused_in_bounded_memory() -> Result<()> {
-    let mut broker = Broker::start_ours(|settings| settings)?;
+    // Large batches are validated side by side within a share of the memory. This share is too
+    // small for two bombs, so the growth does not depend on the machine's cores.
+    let mut broker = Broker::start_ours(|settings| settings.with("ottla.memory.bytes", 256 << 20))?;
     let bootstrap = broker.bootstrap().to_owned();
     let topics = [
         ("strict", ("ottla.validation", "strict")),
