@@ -245,8 +245,11 @@ impl Operator {
         for &side in sides {
             self.until(|it| it.purge_topics(side))?;
         }
+        // A tier keeps the records that a recovery has lost until their branch is removed.
+        let has_tier = self.shared.scenario.topics.iter().any(|it| it.is_tiered);
+        let has_objects = self.shared.scenario.is_archived || has_tier;
         for &side in sides {
-            if self.shared.scenario.is_archived && self.shared.scenario.recovery == Some(side) {
+            if has_objects && self.shared.scenario.recovery == Some(side) {
                 self.until(|it| it.remove_earlier_branches(side))?;
             }
             self.until(|it| it.check_objects(side))?;
