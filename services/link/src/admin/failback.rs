@@ -48,6 +48,21 @@ pub(super) struct Part {
     has_older: bool,
 }
 
+impl Part {
+    /// The log had the offsets `ours` before the comparison, and began at `start_now` after it.
+    fn new(ours: Range<i64>, start_now: i64, diverges_at: Option<i64>, has_older: bool) -> Part {
+        let own_from = diverges_at.unwrap_or(ours.end);
+        let keeps_nothing = diverges_at.is_some() && own_from <= start_now;
+        Part {
+            own_from,
+            start: ours.start,
+            kept_to: if keeps_nothing { 0 } else { own_from },
+            was_written: ours.end > 0,
+            has_older,
+        }
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Existing {
     pub(super) name: String,
@@ -93,20 +108,19 @@ impl ClusterPair<'_> {
             } else {
                 Some((start, "the source has no such partition".to_owned()))
             };
+            // Retention goes on, so the comparison may not have read the records below this offset.
+            let start_now = fetch(self.here, &at, 0)?.log_start_offset.max(start);
+            if objection.is_none() && start < end && end <= start_now {
+                let theirs = fetch(self.source, &at, 0)?;
+                objection = self.objection(&at, end..end, theirs)?;
+            }
             if is_writable && has_older && !self.can_truncate {
                 let why = "the source lacks the oldest records, which the topic keeps only after \
                     `ottla cluster upgrade --finalize`";
                 objection.get_or_insert_with(|| (end, why.to_owned()));
             }
-            let own_from = objection.as_ref().map_or(end, |(from, _)| *from);
-            let keeps_nothing = objection.is_some() && own_from <= start;
-            parts.push(Part {
-                own_from,
-                start,
-                kept_to: if keeps_nothing { 0 } else { own_from },
-                was_written: end > 0,
-                has_older,
-            });
+            let diverges_at = objection.as_ref().map(|(from, _)| *from);
+            parts.push(Part::new(start..end, start_now, diverges_at, has_older));
             objections.extend(objection.map(|(_, why)| format!("{name}-{index}: {why}")));
         }
         Ok(Existing {
@@ -694,4 +708,20 @@ fn copy(here: &mut Cluster, at: &At, from: i64, to: &At) -> Outcome {
         ask(here, to, |here, leaders| here.write_ranges(leaders, &one))?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_diverged_log_does_not_resume_after_offsets_that_expired_during_its_comparison() {
+        let kept_to = |start_now: i64, diverges_at: Option<i64>| {
+            Part::new(100..109, start_now, diverges_at, false).kept_to
+        };
+        assert_eq!(kept_to(109, Some(109)), 0);
+        assert_eq!(kept_to(105, Some(105)), 0);
+        assert_eq!(kept_to(104, Some(105)), 105);
+        assert_eq!(kept_to(109, None), 109);
+    }
 }
