@@ -43,7 +43,8 @@ pub struct Goal {
     pub(crate) earlier_bases: BTreeMap<(TopicId, i32), (u32, Base)>,
     /// How often each partition was found in a new generation while this backup waited for it.
     pub(super) restarts: BTreeMap<(TopicId, i32), usize>,
-    /// For each renewed partition, the offset below which its last backup restores all records.
+    /// For each partition that is renewed or new in this branch, the offset below which its last
+    /// backup restores all records.
     pub(super) restorable_to: BTreeMap<(TopicId, i32), i64>,
     /// The partitions whose objects after the last backup may be of a history that the log has
     /// lost, as far as they lie below the log start offset.

@@ -5,7 +5,8 @@
 //! `continuity.rs` finds the losses below that end that a truncation causes.
 //!
 //! A backup's last records may be from after its time. Only later times restore them, and those use
-//! the next backup's generation. So a new generation must have these records too.
+//! the next backup's generation. So a new generation must have these records too, and so must the
+//! first backup in a new branch of the same cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -62,6 +63,7 @@ impl Goal {
     fn check_objects(&mut self, catalog: &Catalog, facts: &BrokerFacts) -> Outcome<bool> {
         let last = catalog.last_intact(self.manifest.time_ms)?;
         self.find_restorable_ends(catalog, &last)?;
+        self.find_ends_in_earlier_branches(catalog, &last)?;
         let recorded = last.missed;
         let last = BTreeMap::from_iter(last.topics.iter().map(|topic| (topic.id, topic)));
         let marks = self.manifest.partition_offsets();
@@ -186,6 +188,25 @@ impl Goal {
                     let of = (topic.id, partition);
                     self.restorable_to.insert(of, basis.whole_to());
                 }
+            }
+        }
+        Ok(())
+    }
+
+    /// Finds the partitions that have no backup in this branch yet, and whose logs have removed
+    /// records that the backups of the cluster's earlier branches had not released.
+    fn find_ends_in_earlier_branches(&mut self, catalog: &Catalog, last: &Manifest) -> Outcome {
+        let backed_up = BTreeSet::from_iter(last.topics.iter().map(|topic| topic.id));
+        let mut marks = self.manifest.partition_offsets();
+        marks.retain(|of, now| now.start > 0 && !backed_up.contains(&of.0));
+        if marks.is_empty() {
+            return Ok(());
+        }
+        for (of, before) in catalog.earlier_offsets()? {
+            let end = before.released_end();
+            if marks.get(&of).is_some_and(|now| now.start > end) {
+                // The markers of the transactions that were open then may be lost too.
+                self.restorable_to.insert(of, end.min(before.last_stable));
             }
         }
         Ok(())

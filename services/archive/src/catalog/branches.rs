@@ -1,11 +1,12 @@
 //! The branches of an archive. Each has its own backups and its own generations of objects, so no
 //! reader or writer can mix the records of two clusters. They share only the objects' folders.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_client::cluster::Cluster;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::owner::ownership;
+use ottla_protocol::types::TopicId;
 use ottla_store::MarkerKind;
 use ottla_store::owner::{Branch, Cause, Claim, Record};
 
@@ -156,6 +157,25 @@ impl Catalog {
             losses.extend(self.on_branch(claim.parent).last_intact(i64::MAX)?.missed);
         }
         Ok(losses)
+    }
+
+    /// Returns the furthest backup of each partition in the earlier branches of this branch's
+    /// cluster. The last backup of a branch may be that of a rival whose logs are shorter.
+    pub(crate) fn earlier_offsets(&self) -> Outcome<BTreeMap<(TopicId, i32), PartitionOffsets>> {
+        let mut furthest: BTreeMap<(TopicId, i32), PartitionOffsets> = BTreeMap::new();
+        let claims = self.ancestry().into_iter().rev();
+        for claim in claims.take_while(|it| it.cause != Cause::TakeOver) {
+            let parent = self.on_branch(claim.parent);
+            for by_ms in [i64::MAX, claim.own_until_ms.max(0)] {
+                for (of, offsets) in parent.last_intact(by_ms)?.partition_offsets() {
+                    let kept = furthest.entry(of).or_insert(offsets);
+                    if offsets.released_end() > kept.released_end() {
+                        *kept = offsets;
+                    }
+                }
+            }
+        }
+        Ok(furthest)
     }
 
     /// Returns whether the last backups of the claim's parent are those of the claim's cluster. A

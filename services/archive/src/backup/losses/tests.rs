@@ -7,6 +7,8 @@ use ottla_state::query::Bounds;
 use ottla_storage::archive::BufferPool;
 use ottla_storage::log::{AppendTimeMetadata, Span};
 use ottla_store::Store;
+use ottla_store::fake::Fake;
+use ottla_store::owner::{self, Branch, Claim, Record};
 
 use super::*;
 use crate::catalog::folder;
@@ -104,6 +106,65 @@ fn a_new_generation_misses_the_records_from_after_the_time_of_the_last_backup() 
         let missed = goal.missed(&task, expected, MissedCause::Removed);
         assert_eq!(losses.unwrap(), [missed]);
     }
+}
+
+#[test]
+fn a_new_branch_misses_the_removed_records_that_its_cluster_had_not_backed_up() {
+    let missed = |cause: owner::Cause, log_start: i64| {
+        let store = Fake::immediate("/archive").store("command");
+        let first = Catalog::open_for(store.clone(), "cluster").unwrap();
+        let id = uuid::Builder::from_unix_timestamp_millis(1000, &[0; 10]);
+        let task = Task {
+            topic: "t".to_owned(),
+            topic_id: TopicId(id.into_uuid()),
+            partition: 0,
+            replica: None,
+            end: 6,
+        };
+        let mut last = backup(task.topic_id, TIME_MS, 0, 0..4);
+        last.topics[0].partitions[0].earlier_end = Some(2);
+        first.publish(last).unwrap();
+
+        let mut record = Record::default();
+        record.claims.push(Claim {
+            branch: Branch(1),
+            parent: Branch(0),
+            time_ms: TIME_MS + 500,
+            cause,
+            own_until_ms: TIME_MS,
+        });
+        record.sequence += 1;
+        let path = format!("owner/{:020}.json", record.sequence);
+        let bytes = serde_json::to_vec(&record).unwrap();
+        store.put(&path, vec![bytes.into()]).unwrap();
+        let catalog = Catalog::open(store).unwrap().on_branch(Branch(1));
+
+        let generation = catalog.first_generation();
+        let hole = Name {
+            generation,
+            offsets: 0..log_start,
+            kind: Kind::Removed,
+        };
+        let path = format!("{}/{hole}", folder(task.of()));
+        catalog.store.put(&path, Vec::new()).unwrap();
+        let facts = BrokerFacts {
+            starts: BTreeMap::from([(task.of(), log_start)]),
+            ..BrokerFacts::default()
+        };
+        let mut goal = Goal {
+            manifest: backup(task.topic_id, TIME_MS + 1000, generation, log_start..6),
+            tasks: vec![task],
+            ..Goal::default()
+        };
+        assert!(!goal.check_objects(&catalog, &facts).unwrap());
+        let found = goal.manifest.missed.iter();
+        Vec::from_iter(found.map(|it| (it.offsets.clone(), it.cause)))
+    };
+    let expected = [(2..6, MissedCause::Removed)];
+    assert_eq!(missed(owner::Cause::Conflict, 6), expected);
+    assert!(missed(owner::Cause::Conflict, 2).is_empty());
+    // The earlier branch is that of another cluster.
+    assert!(missed(owner::Cause::TakeOver, 6).is_empty());
 }
 
 #[test]
