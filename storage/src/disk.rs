@@ -143,7 +143,8 @@ pub trait Disk: Send + Sync + 'static {
     fn set_modified_ms(&self, path: &str, modified_ms: i64) -> io::Result<()>;
     /// If very many files are open, closes the descriptors of those unused since the last call.
     /// They are reopened on demand. This is a hint, meant to be called every few seconds. It may
-    /// sync the file system in order to close files with unsynced writes.
+    /// sync the file system in order to close files with unsynced writes. Synced files beyond the
+    /// budget are closed as soon as they are not in use.
     fn close_idle(&self) {}
     /// Returns a permit to keep one more file unsynced for a long time. Returns `None` if such a
     /// file must stay open and descriptors are too scarce.

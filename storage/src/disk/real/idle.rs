@@ -13,7 +13,7 @@ use super::Shared;
 use super::file::RealFile;
 use crate::disk::budget::Evict as _;
 
-/// Idle files are not closed while the process has at most this many open.
+/// Within the budget, idle files are not closed while the process has at most this many open.
 const IDLE_FILES_KEPT: usize = 512;
 /// A file with unsynced writes counts as idle only after this many sweeps.
 const UNSYNCED_IDLE_SWEEPS: usize = 3;
@@ -34,15 +34,12 @@ pub(super) struct Sweeps {
 impl Shared {
     pub(super) fn close_idle(&self) {
         let times = self.begin_sweep();
+        self.close_excess();
         let surplus = self.budget.open_files().saturating_sub(IDLE_FILES_KEPT);
         if surplus == 0 {
             return;
         }
-        // Release the registry's lock before locking the files or dropping a last handle.
-        let mut files: Vec<Arc<RealFile>> = {
-            let registry = self.registry.lock();
-            registry.values().filter_map(Weak::upgrade).collect()
-        };
+        let mut files = self.files();
         let surplus = close(&files, times[0], surplus);
         if surplus <= UNSYNCED_SLACK || !(self.honours_syncfs || self.is_in_memory) {
             return;
@@ -55,6 +52,25 @@ impl Shared {
             RealFile::sync_together(&files, self);
             close(&files, times[0], surplus);
         }
+    }
+
+    /// Closes synced files beyond the budget, the least recently used first. Responses in flight
+    /// can exceed the budget, which otherwise evicts their files only when another file is opened.
+    fn close_excess(&self) {
+        let open_files_max = self.budget.open_files_max();
+        let excess = self.budget.open_files().saturating_sub(open_files_max);
+        if excess > 0 {
+            let mut files = self.files();
+            files.sort_by_cached_key(|file| file.last_used());
+            close(&files, u64::MAX, excess);
+        }
+    }
+
+    /// Returns the disk's files. The registry's lock is released before the caller locks a file or
+    /// drops a last handle.
+    fn files(&self) -> Vec<Arc<RealFile>> {
+        let registry = self.registry.lock();
+        registry.values().filter_map(Weak::upgrade).collect()
     }
 
     /// Returns the times of the earlier sweeps.

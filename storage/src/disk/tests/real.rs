@@ -62,6 +62,28 @@ fn a_range_in_flight_keeps_its_descriptor_and_idle_files_give_theirs() {
 }
 
 #[test]
+fn a_sweep_closes_the_files_that_ranges_kept_open_beyond_the_budget() {
+    let budget = Budget::new(4, 2);
+    let (_dir, disk) = disk(&budget);
+    let (mut files, mut ranges) = (Vec::new(), Vec::new());
+    for i in 0..20 {
+        let file = put(&disk, &format!("f{i}"), b"x");
+        file.sync_data().unwrap();
+        ranges.push(FileRange::new(&file, 0, 1).unwrap());
+        files.push(file);
+    }
+    disk.close_idle();
+    assert_eq!(budget.open_files(), 20, "all are in flight");
+    ranges.truncate(1);
+    disk.close_idle();
+    assert_eq!(budget.open_files(), 4);
+    assert_eq!(ranges[0].read().unwrap(), "x");
+    for file in &files {
+        assert_eq!(read_exact_at(&**file, 0..1).unwrap(), "x");
+    }
+}
+
+#[test]
 fn of_very_many_files_those_that_nobody_used_for_a_while_are_closed() {
     let budget = Budget::new(2_000, 16);
     let (_dir, disk) = disk(&budget);
