@@ -753,9 +753,12 @@ impl Controller {
             MessageType::MsgAppend => {
                 // After a restart, Raft's commit index may be out of date.
                 let committed = (raft.raft_log.committed).max(self.voter_logs.reached(raft.id));
+                // Until the next `poll`, the store still has the entries that an earlier message
+                // has replaced, so only Raft's view of the log matches the commit index.
+                let retained = raft.raft_log.first_index()..=committed.min(last);
                 let contradicts = |(index, term): &(u64, u64)| {
-                    let known = raft.store().entry(*index).map(|known| known.term);
-                    *index <= committed && known.is_some_and(|known| known != *term)
+                    retained.contains(index)
+                        && raft.raft_log.term(*index).is_ok_and(|known| known != *term)
                 };
                 let entries = message.entries.iter().map(|one| (one.index, one.term));
                 let mut sent = std::iter::once((message.index, message.log_term)).chain(entries);
@@ -764,9 +767,10 @@ impl Controller {
                 };
                 // A leader of an earlier term may legitimately have entries that have since been
                 // replaced.
-                if message.term >= raft.term {
-                    self.diverged_at = Some(index);
+                if message.term < raft.term {
+                    return Err(StepError::Raft(raft::Error::ProposalDropped));
                 }
+                self.diverged_at = Some(index);
                 Err(StepError::ContradictsCommitted)
             }
             _ => Ok(()),

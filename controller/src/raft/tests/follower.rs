@@ -216,3 +216,47 @@ fn a_power_cut_while_a_snapshot_is_installed_leaves_a_node_that_starts() {
         .for_each(|entry| entry.term = TERM - 1);
     cut_power_during(&[longer], &snapshot());
 }
+
+/// Node 1 leaves an uncommitted entry at index 3. Node 2 leads the next term, replaces that entry,
+/// and appends another. Both of its messages are handled before one `poll`, as after a pause.
+fn replace_an_entry_and_append_before_a_poll() -> Controller {
+    let mut controller = open(&MemoryDisk::new()).unwrap();
+    let mut uncommitted = append(TERM, 2..4);
+    uncommitted.commit = 2;
+    answers(&mut controller, 1, &uncommitted).unwrap();
+    for (index, log_term) in [(3, TERM), (4, TERM + 1)] {
+        let newer = Message {
+            term: TERM + 1,
+            index: index - 1,
+            log_term,
+            commit: index,
+            entries: vec![entry(index, TERM + 1, u128::from(index))],
+            ..message(2, MessageType::MsgAppend)
+        };
+        controller.step(BrokerId(2), &wire::encode(&newer)).unwrap();
+    }
+    controller.poll(base_time()).unwrap();
+    controller
+}
+
+#[test]
+fn an_entry_that_is_replaced_but_not_yet_overwritten_on_disk_does_not_count_as_committed() {
+    let controller = replace_an_entry_and_append_before_a_poll();
+    assert_eq!(controller.log_end().applied, 4);
+    assert_eq!(controller.node.store().entry(3).unwrap().term, TERM + 1);
+}
+
+#[test]
+fn an_append_that_contradicts_committed_entries_is_an_error_unless_its_term_is_over() {
+    let mut controller = replace_an_entry_and_append_before_a_poll();
+    let stale = controller.step(BrokerId(1), &wire::encode(&append(TERM, 2..4)));
+    assert!(matches!(stale, Err(StepError::Raft(_))), "{stale:?}");
+    controller.poll(base_time()).unwrap();
+    let later = controller.step(BrokerId(1), &wire::encode(&append(TERM + 2, 2..4)));
+    assert!(matches!(later, Err(StepError::ContradictsCommitted)));
+    let polled = controller.poll(base_time());
+    assert!(matches!(
+        polled,
+        Err(ControllerError::Diverged { index: 3 })
+    ));
+}
