@@ -93,7 +93,7 @@ pub use history::{
 };
 pub use index::AbortedTransaction;
 pub use lookup::{ByTime, TimeSearch, TimestampOffset, search_batch};
-pub use mirror::{BadBatchRange, BatchRange};
+pub use mirror::{BadBatchRange, BatchRange, is_foreign_abort};
 pub use open::OpenLog;
 pub use producers::{ProducerBatch, ProducerEntry, ProducerError, Producers};
 pub use read::LogRead;

@@ -13,7 +13,7 @@ use ottla_replica::partition::{
 };
 use ottla_storage::archive::{Piece, PieceLayout, batches};
 use ottla_storage::disk::RecordData;
-use ottla_storage::log::AppendTimeMetadata;
+use ottla_storage::log::{AppendTimeMetadata, is_foreign_abort};
 
 use crate::index::{Entry, Root};
 use crate::jobs::TICK;
@@ -48,17 +48,20 @@ pub fn detached(mut read: PartitionRead) -> PartitionRead {
     read
 }
 
-/// Whether a piece stands for lost offsets that an operator has skipped. It has no append times,
-/// and a compaction bound at its own end.
-fn is_skipped(layout: &PieceLayout) -> bool {
-    let bytes = layout.append_metadata.as_deref();
-    let bytes = bytes.filter(|bytes| bytes.len() <= UNTIMED_BYTES_MAX);
-    bytes
+/// Whether a whole piece stands for lost offsets that an operator has skipped. It has no append
+/// times, and a compaction bound at its own end. The same is true of a link's gap, but that ends
+/// with an empty batch or a mirror's abort marker, and a repair writes neither.
+fn is_skipped(piece: &Piece, append_metadata: Option<&[u8]>) -> bool {
+    let end = Offset(piece.offsets.end);
+    let has_bound = append_metadata
+        .filter(|bytes| bytes.len() <= UNTIMED_BYTES_MAX)
         .and_then(AppendTimeMetadata::decode)
         .is_some_and(|it| {
-            let end = Offset(layout.offsets.end);
             it.spans.is_empty() && it.compaction.below == end && it.compaction.cut == end
-        })
+        });
+    has_bound
+        && batches(&piece.batches)
+            .all(|batch| batch.is_control() && !batch.check().is_ok_and(is_foreign_abort))
 }
 
 /// Adds an empty batch to a consumer's read that has passed over offsets and found no batch after
@@ -282,23 +285,12 @@ impl Tier {
         of: PartitionId,
         entry: &Entry,
         from: &ReadFrom,
-        mut upper: i64,
+        upper: i64,
         collected: &mut Collected,
         waker: &Waker,
     ) -> Polled<()> {
         let start = collected.read.next_offset.0;
         let head = ready!(self.poll_head(of, entry, waker))?;
-        // A consumer sees the gap in the offsets, but a state would just have other values.
-        if from.isolation == Isolation::State
-            && let Some(piece) = (head.iter()).find(|it| it.offsets.end > start && is_skipped(it))
-        {
-            let (first, last) = (piece.offsets.start, piece.offsets.end - 1);
-            if first <= start {
-                let text = format!("offsets {first} to {last} are lost, and a repair skipped them");
-                return Poll::Ready(Err(TierError::Damaged(text.into())));
-            }
-            upper = upper.min(first);
-        }
         for chunk in self.chunks(&head).filter(|chunk| chunk.end() > start) {
             let (bytes, is_sequential) = match self.poll_chunk(of, entry, &chunk, waker) {
                 Poll::Ready(Ok(found)) => found,
@@ -312,6 +304,19 @@ impl Tier {
                     batches: chunk.batches_of(layout, &bytes),
                     ..Piece::default()
                 };
+                // A consumer sees the gap in the offsets, but a state would just have other values.
+                if from.isolation == Isolation::State
+                    && !collected.is_done(upper)
+                    && is_skipped(&piece, layout.append_metadata.as_deref())
+                {
+                    if collected.read.size_bytes > 0 {
+                        return Poll::Ready(Ok(()));
+                    }
+                    let (first, last) = (piece.offsets.start, piece.offsets.end - 1);
+                    let text =
+                        format!("offsets {first} to {last} are lost, and a repair skipped them");
+                    return Poll::Ready(Err(TierError::Damaged(text.into())));
+                }
                 if piece.offsets.start < start || piece.offsets.end > upper {
                     piece.trim(&(start..upper));
                 }
@@ -365,5 +370,55 @@ impl Tier {
             heads -= 1;
         }
         Poll::Ready(Ok(()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::types::ProducerId;
+    use ottla_storage::log::{Marker, WindowBound};
+
+    use super::*;
+
+    fn marker(coordinator_epoch: i32) -> Vec<u8> {
+        let marker = Marker {
+            producer_id: ProducerId(7),
+            producer_epoch: 0,
+            committed: false,
+            coordinator_epoch,
+            stamp_ms: None,
+        };
+        marker.batch(1).unwrap().bytes().to_vec()
+    }
+
+    /// Judges an untimed piece that ends at offset 20, and has a compaction bound at `bound`.
+    fn counts_as_skipped(bound: i64, bytes: Vec<u8>) -> bool {
+        let metadata = AppendTimeMetadata {
+            compaction: WindowBound {
+                below: Offset(bound),
+                cut: Offset(bound),
+                time_ms: Some(1),
+            },
+            ..AppendTimeMetadata::default()
+        };
+        let piece = Piece {
+            offsets: 10..20,
+            batches: bytes.into(),
+            ..Piece::default()
+        };
+        is_skipped(&piece, Some(&metadata.encode()[..]))
+    }
+
+    #[test]
+    fn the_gap_of_a_link_is_not_taken_for_offsets_that_a_repair_skipped() {
+        assert!(counts_as_skipped(20, Vec::new()));
+        assert!(counts_as_skipped(20, marker(0)));
+        assert!(!counts_as_skipped(30, Vec::new()));
+
+        let empty = BatchBuilder::new().base_offset(Offset(19));
+        let empty = empty.last_offset_delta(0).build().unwrap();
+        assert!(!counts_as_skipped(20, empty.bytes().to_vec()));
+        // A mirror's own aborts have this coordinator epoch, and may fill a short gap.
+        assert!(!counts_as_skipped(20, marker(-2)));
     }
 }

@@ -133,6 +133,11 @@ fn append_metadata(
     }
 }
 
+/// Whether a batch is one of the markers that [`Log::foreign_aborts`] builds.
+pub fn is_foreign_abort(view: CheckedBatch<'_>) -> bool {
+    control::end_transaction(view).is_some_and(|end| end.coordinator_epoch == FOREIGN)
+}
+
 /// Builds an empty batch that ends at `end`. Followers and recovery learn the log end only from
 /// batches.
 fn empty_before(end: Offset) -> Result<RecordBatch, BatchError> {
