@@ -63,7 +63,6 @@ impl Goal {
     fn check_objects(&mut self, catalog: &Catalog, facts: &BrokerFacts) -> Outcome<bool> {
         let last = catalog.last_intact(self.manifest.time_ms)?;
         self.find_restorable_ends(catalog, &last)?;
-        self.find_ends_in_earlier_branches(catalog, &last)?;
         let recorded = last.missed;
         let last = BTreeMap::from_iter(last.topics.iter().map(|topic| (topic.id, topic)));
         let marks = self.manifest.partition_offsets();
@@ -77,6 +76,16 @@ impl Goal {
             self.record_base(task, last.get(&task.topic_id).copied(), volume);
             ranges.push(compacted);
         }
+        let mut whole_from = BTreeMap::new();
+        for (task, compacted) in tasks.iter().zip(&ranges) {
+            let lacking = compacted.iter().filter(|it| !it.offsets.is_empty());
+            let ends = lacking.map(|it| it.offsets.end);
+            let from = ends.fold(marks[&task.of()].start, i64::max);
+            if from > 0 && !last.contains_key(&task.topic_id) {
+                whole_from.insert(task.of(), from);
+            }
+        }
+        self.find_ends_in_earlier_branches(catalog, &whole_from)?;
         let copies = Vec::from_iter(tasks.iter().zip(&ranges));
         let found = in_parallel(&copies, |&(task, compacted)| {
             let last = last.get(&task.topic_id).copied();
@@ -193,18 +202,20 @@ impl Goal {
         Ok(())
     }
 
-    /// Finds the partitions that have no backup in this branch yet, and whose logs have removed
-    /// records that the backups of the cluster's earlier branches had not released.
-    fn find_ends_in_earlier_branches(&mut self, catalog: &Catalog, last: &Manifest) -> Outcome {
-        let backed_up = BTreeSet::from_iter(last.topics.iter().map(|topic| topic.id));
-        let mut marks = self.manifest.partition_offsets();
-        marks.retain(|of, now| now.start > 0 && !backed_up.contains(&of.0));
-        if marks.is_empty() {
+    /// Finds the partitions whose logs have removed or compacted records that the backups of the
+    /// cluster's earlier branches had not released. `whole_from` has the partitions without a
+    /// backup in this branch, each with the offset from which its copy has all records.
+    fn find_ends_in_earlier_branches(
+        &mut self,
+        catalog: &Catalog,
+        whole_from: &BTreeMap<(TopicId, i32), i64>,
+    ) -> Outcome {
+        if whole_from.is_empty() {
             return Ok(());
         }
         for (of, before) in catalog.earlier_offsets()? {
             let end = before.released_end();
-            if marks.get(&of).is_some_and(|now| now.start > end) {
+            if whole_from.get(&of).is_some_and(|from| *from > end) {
                 // The markers of the transactions that were open then may be lost too.
                 self.restorable_to.insert(of, end.min(before.last_stable));
             }
@@ -352,6 +363,8 @@ impl Goal {
         let was_mirror = epoch_before.map_or(has_been_mirror, is_of_mirror);
         let is_held = |since_ms: i64| match last {
             Some(last) => last.until_ms >= since_ms,
+            // An earlier branch has a backup, and the log has lost records after it.
+            None if restorable_to.is_some() => true,
             // Before the hold began, another replica may have compacted more than the leader.
             None => from == 0 && task.topic_id.created_ms() > Some(since_ms),
         };

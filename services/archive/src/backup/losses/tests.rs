@@ -109,8 +109,8 @@ fn a_new_generation_misses_the_records_from_after_the_time_of_the_last_backup() 
 }
 
 #[test]
-fn a_new_branch_misses_the_removed_records_that_its_cluster_had_not_backed_up() {
-    let missed = |cause: owner::Cause, log_start: i64| {
+fn a_new_branch_misses_the_lost_records_that_its_cluster_had_not_backed_up() {
+    let missed = |cause: owner::Cause, lost: MissedCause, lost_to: i64| {
         let store = Fake::immediate("/archive").store("command");
         let first = Catalog::open_for(store.clone(), "cluster").unwrap();
         let id = uuid::Builder::from_unix_timestamp_millis(1000, &[0; 10]);
@@ -140,19 +140,39 @@ fn a_new_branch_misses_the_removed_records_that_its_cluster_had_not_backed_up() 
         let catalog = Catalog::open(store).unwrap().on_branch(Branch(1));
 
         let generation = catalog.first_generation();
-        let hole = Name {
-            generation,
-            offsets: 0..log_start,
-            kind: Kind::Removed,
-        };
-        let path = format!("{}/{hole}", folder(task.of()));
-        catalog.store.put(&path, Vec::new()).unwrap();
+        let path = |name: &Name| format!("{}/{name}", folder(task.of()));
+        let mut log_start = 0;
+        let mut bounds = Bounds::default();
+        if lost == MissedCause::Removed {
+            log_start = lost_to;
+            let hole = Name {
+                generation,
+                offsets: 0..lost_to,
+                kind: Kind::Removed,
+            };
+            catalog.store.put(&path(&hole), Vec::new()).unwrap();
+        } else {
+            bounds.compacted_to = lost_to;
+            let mut piece = records();
+            piece.append_metadata.as_mut().unwrap().compaction = WindowBound {
+                below: Offset(lost_to),
+                cut: Offset(lost_to),
+                time_ms: Some(TIME_MS + 100),
+            };
+            let mut draft = Draft::new(&BufferPool::default());
+            draft.push(&piece);
+            let (name, chunks) = draft.seal_unlike(task.of(), generation, &[]).unwrap();
+            catalog.store.put(&path(&name), chunks).unwrap();
+        }
         let facts = BrokerFacts {
-            starts: BTreeMap::from([(task.of(), log_start)]),
-            ..BrokerFacts::default()
+            held_since_ms: Some(TIME_MS + 500),
+            is_by_command: false,
+            starts: BTreeMap::from([(task.of(), lost_to)]),
         };
+        let offsets = log_start..lost_to.max(4);
         let mut goal = Goal {
-            manifest: backup(task.topic_id, TIME_MS + 1000, generation, log_start..6),
+            manifest: backup(task.topic_id, TIME_MS + 1000, generation, offsets),
+            bounds: BTreeMap::from([(task.of(), bounds)]),
             tasks: vec![task],
             ..Goal::default()
         };
@@ -160,11 +180,12 @@ fn a_new_branch_misses_the_removed_records_that_its_cluster_had_not_backed_up() 
         let found = goal.manifest.missed.iter();
         Vec::from_iter(found.map(|it| (it.offsets.clone(), it.cause)))
     };
-    let expected = [(2..6, MissedCause::Removed)];
-    assert_eq!(missed(owner::Cause::Conflict, 6), expected);
-    assert!(missed(owner::Cause::Conflict, 2).is_empty());
-    // The earlier branch is that of another cluster.
-    assert!(missed(owner::Cause::TakeOver, 6).is_empty());
+    for (lost, to) in [(MissedCause::Removed, 6), (MissedCause::Compacted, 4)] {
+        assert_eq!(missed(owner::Cause::Conflict, lost, to), [(2..to, lost)]);
+        assert!(missed(owner::Cause::Conflict, lost, 2).is_empty());
+        // The earlier branch is that of another cluster.
+        assert!(missed(owner::Cause::TakeOver, lost, to).is_empty());
+    }
 }
 
 #[test]
