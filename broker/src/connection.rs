@@ -57,6 +57,9 @@ const STARVED_RETRY: Duration = Duration::from_millis(20);
 /// Once this many bytes are waiting to be sent, the connection neither starts nor reads further
 /// requests.
 pub const OUTPUT_BYTES_MAX: usize = 1024 * 1024;
+/// An unsent file range keeps a descriptor open, so it counts as this many more bytes towards
+/// [`OUTPUT_BYTES_MAX`].
+pub const FILE_WEIGHT_BYTES: usize = OUTPUT_BYTES_MAX / 64;
 
 pub struct Connection {
     broker: Arc<Broker>,
@@ -368,6 +371,9 @@ impl Connection {
         self.broker.metrics.sent_bytes(piece.len());
         self.client.note_sent(piece.len());
         self.output_bytes += piece.len();
+        if matches!(piece, Piece::Body(RecordData::File(_))) {
+            self.output_bytes += FILE_WEIGHT_BYTES;
+        }
         self.output.push(piece);
     }
 

@@ -106,3 +106,82 @@ fn with_256_descriptors_a_crowd_costs_nothing_acknowledged_and_no_partition() ->
 fn with_64_descriptors_a_crowd_costs_nothing_acknowledged_and_no_partition() -> Result<()> {
     survives(64)
 }
+
+/// Builds a Fetch request of version 4 for the start of these partitions. It waits for more bytes
+/// than they have.
+fn fetch_request(partitions: &[i32], max_wait_ms: i32) -> Vec<u8> {
+    let max_bytes = 50 << 20;
+    let limits = wire::header(1, 4, 1).i32(-1).i32(max_wait_ms);
+    let limits = limits.i32(max_bytes).i32(max_bytes).i8(0);
+    let mut request = limits.i32(1).string(TOPIC).i32(partitions.len() as i32);
+    for partition in partitions {
+        request = request.i32(*partition).i64(0).i32(1 << 20);
+    }
+    request.framed()
+}
+
+/// Returns the partitions that have records in a Fetch response of version 4. Fails on any error.
+fn partitions_with_records(body: &[u8]) -> Result<Vec<i32>> {
+    let int = |at: usize| -> Result<i32> {
+        let bytes = body.get(at..at + 4).context("the response is too short")?;
+        Ok(i32::from_be_bytes(bytes.try_into()?))
+    };
+    // The correlation id, the throttle time, the number of topics and the name come first.
+    let count_at = 14 + TOPIC.len();
+    let mut at = count_at + 4;
+    let mut found = Vec::new();
+    for _ in 0..int(count_at)? {
+        let partition = int(at)?;
+        let code = int(at + 4)? >> 16;
+        ensure!(code == 0, "partition {partition}: error {code}");
+        // Two offsets and an empty list of aborted transactions precede the records.
+        let size_bytes = usize::try_from(int(at + 26)?).unwrap_or(0);
+        if size_bytes > 0 {
+            found.push(partition);
+        }
+        at += 30 + size_bytes;
+    }
+    Ok(found)
+}
+
+#[test]
+fn fetches_of_more_partitions_than_descriptors_progress_beside_a_slow_client() -> Result<()> {
+    const LIMIT: u32 = 256;
+    let folder = tempfile::tempdir()?;
+    let mut settings = Settings::new(folder.path())?;
+    settings.descriptors = Some(LIMIT);
+    let broker = Broker::start(settings)?;
+    client::create_topic(broker.bootstrap(), TOPIC, PARTITIONS, &[])?;
+    let mut raw = Raw::connect(broker.bootstrap())?;
+    // Together the records exceed the socket buffers of a client that does not read.
+    let value = vec![7; 48 << 10];
+    let batch = wire::record_batch(&[&value]);
+    let mut unread: Vec<i32> = (0..PARTITIONS).collect();
+    for partition in &unread {
+        let body = raw.call(&wire::produce_request(TOPIC, *partition, &batch))?;
+        let (code, _) = wire::produce_result(&body, TOPIC)?;
+        ensure!(code == 0, "partition {partition}: error {code}");
+    }
+    drop(raw);
+    // After a restart, the records are only in files.
+    let broker = Broker::start(broker.stop()?)?;
+    let mut raw = Raw::connect(broker.bootstrap())?;
+    let mut slow = Raw::connect(broker.bootstrap())?;
+    slow.send(&fetch_request(&unread, 60_000).repeat(4))?;
+
+    while !unread.is_empty() {
+        let found = partitions_with_records(&raw.call(&fetch_request(&unread, 0))?)?;
+        // Log files may use half of the limit, and one response a quarter of those.
+        let share = 1..=LIMIT as usize / 8;
+        ensure!(share.contains(&found.len()), "a response has {found:?}");
+        let open = usage::descriptors(broker.pid()?)?;
+        ensure!(
+            open <= LIMIT as usize * 7 / 8,
+            "{open} descriptors are open"
+        );
+        unread.retain(|partition| !found.contains(partition));
+    }
+    // A response that has its share of the files does not wait for more bytes.
+    ensure!(!partitions_with_records(&slow.receive()?)?.is_empty());
+    Ok(())
+}

@@ -245,6 +245,11 @@ pub trait DiskFile: Send + Sync + 'static {
     fn fd(&self) -> Option<BorrowedFd<'_>>;
     /// Returns a handle to the same file that keeps the descriptor open while it lives.
     fn pin(self: Arc<Self>) -> io::Result<Arc<dyn DiskFile>>;
+    /// Returns how many more files the process can afford to pin. This is a soft limit. Only for a
+    /// handle returned by [`DiskFile::pin`].
+    fn pins_left(&self) -> usize {
+        usize::MAX
+    }
 }
 
 /// A byte range of a file to be sent to a socket. Created by [`FileRange::new`], which pins the

@@ -10,6 +10,7 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
+use ottla_broker::connection::FILE_WEIGHT_BYTES;
 use ottla_broker::request::memory_budget::MemoryBudget;
 use ottla_protocol::frame::Piece;
 use ottla_storage::disk::{FileRange, RecordData};
@@ -55,6 +56,8 @@ pub(super) struct Outbox {
     memory: Arc<MemoryBudget>,
     parts: VecDeque<Part>,
     pending_bytes: usize,
+    /// The number of file ranges in `parts`.
+    file_count: usize,
     sent_bytes: u64,
     cold: Option<JoinHandle<io::Result<Bytes>>>,
 }
@@ -65,6 +68,7 @@ impl Outbox {
             memory,
             parts: VecDeque::new(),
             pending_bytes: 0,
+            file_count: 0,
             sent_bytes: 0,
             cold: None,
         }
@@ -73,6 +77,7 @@ impl Outbox {
     pub(super) fn push_all(&mut self, pieces: &mut Vec<Piece<RecordData>>) {
         for piece in pieces.drain(..) {
             self.pending_bytes += piece.len();
+            self.file_count += usize::from(matches!(piece, Piece::Body(RecordData::File(_))));
             self.parts.push_back(match piece {
                 Piece::Bytes(bytes) | Piece::Body(RecordData::Bytes(bytes)) => Part::Memory(bytes),
                 Piece::Body(RecordData::File(range)) => Part::File {
@@ -83,8 +88,9 @@ impl Outbox {
         }
     }
 
-    pub(super) fn pending_bytes(&self) -> usize {
-        self.pending_bytes
+    /// Returns the unsent bytes, plus the weight of the descriptors that they keep open.
+    pub(super) fn backlog_bytes(&self) -> usize {
+        self.pending_bytes + self.file_count * FILE_WEIGHT_BYTES
     }
 
     /// Returns the total number of bytes sent, which is used to detect a connection that makes no
@@ -176,6 +182,7 @@ impl Outbox {
                 return;
             }
             bytes -= len;
+            self.file_count -= usize::from(matches!(part, Part::File { .. }));
             self.parts.pop_front();
         }
         debug_assert!(bytes == 0, "sent more bytes than were queued");
@@ -216,6 +223,7 @@ impl Outbox {
         };
         if bytes.len() == range.len_bytes as usize {
             self.parts.pop_front();
+            self.file_count -= 1;
         } else {
             range.position += bytes.len() as u64;
             range.len_bytes -= bytes.len() as u32;

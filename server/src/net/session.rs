@@ -156,7 +156,7 @@ impl Session {
             if std::mem::take(&mut has_received) {
                 self.connection.note_received(now);
             }
-            let was_held = self.outbox.pending_bytes() >= OUTPUT_BYTES_MAX;
+            let was_held = self.outbox.backlog_bytes() >= OUTPUT_BYTES_MAX;
             let again = self.process(now);
             let Ok(sent) = self.send(writer, tls.as_deref_mut(), now) else {
                 return CloseReason::Network;
@@ -167,7 +167,7 @@ impl Session {
             // A fast client always has its next request ready, and tokio alone would let it make
             // 128 reads, of any size, before other connections get the thread.
             let moved_bytes = received_bytes + self.outbox.sent_bytes();
-            if was_held && self.outbox.pending_bytes() < OUTPUT_BYTES_MAX {
+            if was_held && self.outbox.backlog_bytes() < OUTPUT_BYTES_MAX {
                 // A signal may have arrived while nothing was processed. The socket is read first,
                 // because a follower's reports must not wait for the rest of its window.
                 notify.notify_one();
@@ -214,7 +214,7 @@ impl Session {
     /// Processes received requests, unless too much output is pending. Returns true if there is
     /// more work to do.
     fn process(&mut self, now: Instant) -> bool {
-        if self.outbox.pending_bytes() >= OUTPUT_BYTES_MAX {
+        if self.outbox.backlog_bytes() >= OUTPUT_BYTES_MAX {
             return false;
         }
         let again = self.connection.process(now);
@@ -232,7 +232,7 @@ impl Session {
         let before = self.outbox.sent_bytes();
         let sent = self.outbox.send(socket, tls)?;
         let progressed = self.outbox.sent_bytes() > before;
-        let unsent = self.outbox.pending_bytes();
+        let unsent = self.outbox.backlog_bytes();
         let blocked = sent == Sent::Blocked;
         self.connection.note_sent(now, progressed, unsent, blocked);
         self.connection.check_timeouts(now);

@@ -38,6 +38,8 @@ pub struct Budget {
     /// use only part of the descriptors.
     pub(super) unsynced: Arc<Pool>,
     pub(super) maps: Arc<Pool>,
+    /// The number of descriptors that are pinned, and so cannot be evicted.
+    pub(super) pinned: AtomicUsize,
 }
 
 impl Budget {
@@ -49,6 +51,7 @@ impl Budget {
             files,
             unsynced,
             maps,
+            pinned: AtomicUsize::new(0),
         })
     }
 
@@ -73,6 +76,12 @@ impl Budget {
     /// Returns the number of data files that currently have an open descriptor.
     pub fn open_files(&self) -> usize {
         self.files.held.load(Relaxed)
+    }
+
+    /// Returns how many more descriptors may be pinned before half of the limit is. A pin never
+    /// fails here, so a reader of many files must ask.
+    pub(super) fn pins_left(&self) -> usize {
+        (self.open_files_max() / 2).saturating_sub(self.pinned.load(Relaxed))
     }
 
     /// Returns the number of memory maps that currently exist.

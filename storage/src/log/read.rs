@@ -177,7 +177,8 @@ impl Log {
         if from == self.log_end_offset {
             self.tail.want();
         }
-        if from >= upper {
+        // A response that is already full must not open the files of its remaining partitions.
+        if from >= upper || (wanted.max_bytes == 0 && !wanted.at_least_one) {
             return Ok(LogRead {
                 next_offset: from,
                 ..LogRead::default()

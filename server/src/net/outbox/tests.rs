@@ -3,6 +3,7 @@
 use std::io::Read;
 use std::process::Command;
 
+use ottla_broker::connection::OUTPUT_BYTES_MAX;
 use ottla_security::tls::{Material, Settings};
 use ottla_storage::disk::memory::{InjectedError, Injection, Operation};
 use ottla_storage::disk::{Budget, Disk, MemoryDisk, RealDisk};
@@ -24,6 +25,21 @@ fn in_file(disk: &dyn Disk, name: &str, bytes: &[u8]) -> Piece<RecordData> {
     file.write_at(0, &[IoSlice::new(bytes)]).unwrap();
     let range = FileRange::new(&file, 0, bytes.len() as u32).unwrap();
     Piece::Body(RecordData::File(range))
+}
+
+#[test]
+fn sixty_four_small_file_ranges_fill_the_output_of_a_connection() {
+    let folder = tempfile::tempdir().unwrap();
+    let disk = RealDisk::open(folder.path(), &Budget::new(16, 16)).unwrap();
+    let mut outbox = Outbox::new(MemoryBudget::new(1 << 30));
+    outbox.push_all(
+        &mut (0..63)
+            .map(|i| in_file(&disk, &format!("f{i}"), b"x"))
+            .collect(),
+    );
+    assert!(outbox.backlog_bytes() < OUTPUT_BYTES_MAX);
+    outbox.push_all(&mut vec![in_file(&disk, "last", b"x")]);
+    assert!(outbox.backlog_bytes() >= OUTPUT_BYTES_MAX);
 }
 
 /// Returns a new key with a self-signed certificate.
@@ -60,7 +76,7 @@ struct Delivery {
 async fn deliver(mut pieces: Vec<Piece<RecordData>>, material: Option<&Material>) -> Delivery {
     let mut outbox = Outbox::new(MemoryBudget::new(1 << 30));
     outbox.push_all(&mut pieces);
-    let mut received = vec![0; outbox.pending_bytes()];
+    let mut received = vec![0; outbox.pending_bytes];
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let config = material.map(|it| it.broker_as_client().unwrap());
@@ -88,9 +104,9 @@ async fn deliver(mut pieces: Vec<Piece<RecordData>>, material: Option<&Material>
     let mut turn_bytes_max = 0;
     let mut cold_parts = 0;
     loop {
-        let before = outbox.pending_bytes();
+        let before = outbox.pending_bytes;
         let sent = outbox.send(&socket, tls.as_deref_mut()).unwrap();
-        turn_bytes_max = turn_bytes_max.max(before - outbox.pending_bytes());
+        turn_bytes_max = turn_bytes_max.max(before - outbox.pending_bytes);
         match sent {
             Sent::All => break,
             Sent::Blocked => socket.writable().await.unwrap(),
@@ -101,6 +117,7 @@ async fn deliver(mut pieces: Vec<Piece<RecordData>>, material: Option<&Material>
             Sent::Turn => {}
         }
     }
+    assert_eq!(outbox.backlog_bytes(), 0);
     Delivery {
         received: client.await.unwrap().unwrap(),
         turn_bytes_max,

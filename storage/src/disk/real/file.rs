@@ -26,7 +26,7 @@ use super::super::budget::{Evict, Permit};
 use super::super::mmap::{self, Map, chunk_start};
 use super::super::{DiskFile, VIEW_BYTES_MIN, WHOLE_FILE_BYTES, parent, read_exact_at};
 use super::Shared;
-use crate::sync::{AtomicBool, AtomicU64, Mutex};
+use crate::sync::{AtomicBool, AtomicU64, AtomicUsize, Mutex};
 
 /// Distance of residency probes: the kernel's default read-ahead window.
 const PROBE_STRIDE_BYTES: usize = 128 << 10;
@@ -72,6 +72,8 @@ pub(super) struct OpenFile {
     /// descriptor, because a truncation may replace the descriptor while the old one is being
     /// synced.
     dirty: AtomicBool,
+    /// The number of [`PinnedFile`]s. The budget counts them as one descriptor.
+    pins: AtomicUsize,
     _permit: Permit,
 }
 
@@ -81,6 +83,7 @@ impl OpenFile {
             descriptor,
             writable,
             dirty: AtomicBool::new(false),
+            pins: AtomicUsize::new(0),
             _permit: permit,
         }
     }
@@ -541,6 +544,9 @@ impl DiskFile for RealFile {
 
     fn pin(self: Arc<Self>) -> io::Result<Arc<dyn DiskFile>> {
         let open = self.opened()?;
+        if open.pins.fetch_add(1, Relaxed) == 0 {
+            self.shared.budget.pinned.fetch_add(1, Relaxed);
+        }
         Ok(Arc::new(PinnedFile { file: self, open }))
     }
 }
@@ -549,6 +555,14 @@ impl DiskFile for RealFile {
 struct PinnedFile {
     file: Arc<RealFile>,
     open: Arc<OpenFile>,
+}
+
+impl Drop for PinnedFile {
+    fn drop(&mut self) {
+        if self.open.pins.fetch_sub(1, Relaxed) == 1 {
+            self.file.shared.budget.pinned.fetch_sub(1, Relaxed);
+        }
+    }
 }
 
 impl DiskFile for PinnedFile {
@@ -616,6 +630,9 @@ impl DiskFile for PinnedFile {
     }
     fn pin(self: Arc<Self>) -> io::Result<Arc<dyn DiskFile>> {
         Ok(self)
+    }
+    fn pins_left(&self) -> usize {
+        self.file.shared.budget.pins_left()
     }
 }
 

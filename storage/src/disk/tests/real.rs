@@ -62,6 +62,22 @@ fn a_range_in_flight_keeps_its_descriptor_and_idle_files_give_theirs() {
 }
 
 #[test]
+fn half_of_the_budget_may_be_pinned_and_the_ranges_of_one_file_count_once() {
+    let (_dir, disk) = disk(&Budget::new(8, 2));
+    let file = put(&disk, "a", b"01");
+    let first = FileRange::new(&file, 0, 1).unwrap();
+    let second = FileRange::new(&file, 1, 1).unwrap();
+    assert_eq!(first.file.pins_left(), 3);
+    let others: Vec<_> = (0..5)
+        .map(|i| FileRange::new(&put(&disk, &format!("f{i}"), b"x"), 0, 1).unwrap())
+        .collect();
+    assert_eq!(first.file.pins_left(), 0);
+    drop(others);
+    drop(second);
+    assert_eq!(first.file.pins_left(), 3);
+}
+
+#[test]
 fn a_sweep_closes_the_files_that_ranges_kept_open_beyond_the_budget() {
     let budget = Budget::new(4, 2);
     let (_dir, disk) = disk(&budget);

@@ -3,6 +3,9 @@
 //! whose change counter has moved. Reading stops at the first partition that would block on the
 //! disk and later resumes there, because the bytes returned by one partition limit those of the
 //! next.
+//!
+//! Records in files keep their descriptors open until they are sent. A response is therefore also
+//! full once it has pinned as many files as the process has left to pin.
 
 mod of_tier;
 pub(super) mod of_view;
@@ -15,6 +18,7 @@ use ottla_protocol::types::{BrokerId, Offset};
 use ottla_replica::partition::{
     Isolation, Partition, PartitionError, PartitionRead, Progress, ReadFrom, Reading,
 };
+use ottla_storage::disk::RecordData;
 
 use crate::broker::Logs;
 use crate::errors::ToErrorCode;
@@ -49,6 +53,8 @@ pub(super) struct FetchState {
     max_bytes: u32,
     isolation: Isolation,
     size_bytes: u64,
+    /// The number of file ranges in the results.
+    file_count: usize,
     /// The bytes of the view reads that reach the end of their view. They count neither towards
     /// `min_bytes` nor against the limits of other partitions.
     ending_bytes: u64,
@@ -81,6 +87,7 @@ impl FetchState {
             max_bytes,
             isolation,
             size_bytes: 0,
+            file_count: 0,
             ending_bytes: 0,
             urgent: false,
             cold_result: None,
@@ -224,6 +231,9 @@ impl FetchState {
     fn discard_result(&mut self, index: usize) {
         if let Found::Read(read) = std::mem::replace(&mut self.found[index], Found::NotRead) {
             self.size_bytes -= read.size_bytes;
+            if let Some(RecordData::File(_)) = read.data.last() {
+                self.file_count = self.file_count.saturating_sub(read.data.len());
+            }
         }
     }
 
@@ -287,11 +297,26 @@ impl FetchState {
         self.urgent |= self.plan.targets[index].must_include(&found.session_state());
     }
 
+    /// Counts the file ranges of a result, and ends the response if it has its share of the files.
+    /// The share is half of what the other responses have left, but at least one result. The
+    /// remaining targets get no records, and come first in their session's next response.
+    fn note_files(&mut self, count: usize, pins_left: usize) {
+        self.file_count += count;
+        if self.file_count >= pins_left {
+            self.max_bytes = 0;
+            self.urgent = true;
+        }
+    }
+
     fn keep(&mut self, index: usize, found: Found) {
         match &found {
             Found::Read(read) => {
                 self.size_bytes += read.size_bytes;
                 self.urgent |= read.diverging.is_some() || read.is_partial;
+                // A result is either all in memory or all in files.
+                if let Some(RecordData::File(range)) = read.data.last() {
+                    self.note_files(read.data.len(), range.file.pins_left());
+                }
                 if matches!(self.isolation, Isolation::Follower(_)) {
                     // DeleteRecords waits until the follower has moved its log start offset.
                     let target = &self.plan.targets[index];
