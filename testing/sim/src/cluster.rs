@@ -15,6 +15,7 @@ mod checks;
 mod clients;
 pub mod copies;
 mod defects;
+mod exits;
 mod failovers;
 mod faults;
 mod fetcher;
@@ -523,7 +524,7 @@ impl World {
                 }
             } else if self.machines[at].probe_disks() {
                 let _span = tracing::error_span!("broker", id = at + 1).entered();
-                self.work(at);
+                self.work(at)?;
                 self.follow(at)?;
                 self.send_to_other_brokers(at)?;
             }
@@ -574,7 +575,7 @@ impl World {
     }
 
     /// Runs one step of a broker, or of its attempt to form or join the cluster.
-    fn work(&mut self, at: usize) {
+    fn work(&mut self, at: usize) -> Result<(), Violation> {
         let defect = self.defect;
         let worked = if matches!(self.machines[at].process, Process::Empty) {
             let me = &self.machines[at];
@@ -593,7 +594,9 @@ impl World {
             let why = machine.ended_by.clone();
             self.note(format!("broker {} ended: {why}", at + 1));
             self.end_process(at, true);
+            self.check_exit(at)?;
         }
+        Ok(())
     }
 
     /// Fetches from all leaders that this broker follows.

@@ -58,6 +58,8 @@ pub(super) struct Bus {
     /// A node that is blocked on its disk: its process runs, but its controller neither receives
     /// nor sends.
     waiting: Option<usize>,
+    /// Whether a node got an empty or older disk. Only then may a log diverge.
+    pub(super) has_replaced_disk: bool,
     seed: u64,
     trace: Vec<String>,
 }
@@ -87,6 +89,7 @@ impl Bus {
             faults: CALM,
             cut_off: Vec::new(),
             waiting: None,
+            has_replaced_disk: false,
             seed,
             trace: Vec::new(),
         };
@@ -124,6 +127,12 @@ impl Bus {
         self.replies.retain(|(at, _), _| *at != node);
     }
 
+    /// Gives a node that is down another disk.
+    pub(super) fn replace_disk(&mut self, node: usize, disk: MemoryDisk) {
+        self.nodes[node].disk = disk;
+        self.has_replaced_disk = true;
+    }
+
     pub(super) fn step(&mut self) {
         self.now_ms += STEP_MS;
         let now = at_ms(self.now_ms);
@@ -154,6 +163,11 @@ impl Bus {
                 Ok(events) => events,
                 Err(error) => {
                     let has_diverged = matches!(error, ControllerError::Diverged { .. });
+                    assert!(
+                        !has_diverged || self.has_replaced_disk,
+                        "seed {}: node {node} has diverged although no disk was replaced",
+                        self.seed
+                    );
                     assert!(has_diverged || self.nodes[node].disk.halted());
                     self.nodes[node].controller = None;
                     continue;
@@ -354,7 +368,7 @@ fn a_node_whose_log_went_back_refuses_messages_and_rejoins_as_a_learner() {
     let leader = bus.wait_for_leader();
     let replaced = (leader + 1) % 3;
     bus.stop(replaced, Crash::Process);
-    bus.nodes[replaced].disk = MemoryDisk::new();
+    bus.replace_disk(replaced, MemoryDisk::new());
     bus.start(replaced);
     bus.faults = CALM;
     bus.step();

@@ -63,7 +63,7 @@ fn a_voter_with_a_new_disk_votes_for_nobody_until_it_has_been_brought_up_to_date
     let leader = bus.wait_for_leader();
     let (lost, other) = ((leader + 1) % 3, (leader + 2) % 3);
     bus.stop(lost, Crash::Process);
-    bus.nodes[lost].disk = MemoryDisk::new();
+    bus.replace_disk(lost, MemoryDisk::new());
     bus.joining = vec![lost];
     // Only one running node has the committed entries, so no leader is elected.
     bus.stop(leader, Crash::Process);

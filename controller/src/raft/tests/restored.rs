@@ -63,7 +63,7 @@ fn two_that_lack_a_topic_and_restarts(seed: u64, copied: Copied, restarts: u64) 
     bus.stop(COMPLETE, Crash::Process);
     bus.stop(RESTORED, Crash::Process);
     bus.run_ms(500);
-    bus.nodes[RESTORED].disk = old;
+    bus.replace_disk(RESTORED, old);
     bus.start(RESTORED);
     bus.start(LAGGING);
     bus
@@ -116,6 +116,16 @@ fn a_voter_whose_committed_entries_the_leader_lacks_stops_and_keeps_them() {
         let kept = bus.nodes[COMPLETE].controller.as_ref().unwrap().log_end();
         assert_eq!((kept.term, kept.index), (end.term, end.index));
     }
+}
+
+#[test]
+#[should_panic(expected = "has diverged although no disk was replaced")]
+fn the_bus_fails_a_test_in_which_a_voter_diverges_without_a_known_cause() {
+    let mut bus = two_that_lack_a_topic(0, Copied::AfterLaggingStopped);
+    bus.has_replaced_disk = false;
+    bus.run(&create("after"));
+    bus.start(COMPLETE);
+    bus.run_ms(5_000);
 }
 
 #[test]
