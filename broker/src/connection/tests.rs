@@ -29,6 +29,7 @@ mod in_flight;
 mod opening;
 mod schedules;
 mod schemas;
+mod second_broker;
 mod sessions;
 mod streams;
 mod timeouts;

@@ -1,11 +1,7 @@
 //! Tests that fetch sessions and the ISR check visit only the partitions that have changed, and
 //! that they still notice everything that concerns an idle partition.
 
-use std::collections::BTreeMap;
-
-use ottla_controller::command::{
-    AlterPartitions, CreateTopics, NewTopic, RegisterBroker, TopicDefaults, TopicRef,
-};
+use ottla_controller::command::{AlterPartitions, TopicRef};
 use ottla_controller::record::{BrokerEpoch, SecurityRecord};
 use ottla_controller::{Command, MetadataRecord};
 use ottla_protocol::messages::fetch_request::ReplicaState;
@@ -13,13 +9,12 @@ use ottla_protocol::types::BrokerId as NodeId;
 use ottla_security::Principal;
 use ottla_security::acl::{self, Acl};
 
+use super::second_broker::{FOLLOWER, LEADER, create_replicated, register_follower};
 use super::*;
 
 mod events;
 
 const VERSION: i16 = 17;
-const LEADER: NodeId = NodeId(1);
-const FOLLOWER: NodeId = NodeId(2);
 /// The time between two requests. Five such steps make a follower silent.
 const STEP_MS: u64 = 400;
 
@@ -58,33 +53,8 @@ fn replicated(partitions: i32) -> Wire {
         ("replica.fetch.wait.max.ms", "500"),
         ("replica.lag.time.max.ms", "6000"),
     ]);
-    let first = wire.world.image().brokers.get(LEADER).unwrap().clone();
-    let register = RegisterBroker {
-        broker_id: FOLLOWER,
-        cluster_id: None,
-        incarnation_id: uuid::Uuid::from_u128(2),
-        endpoints: first.endpoints.clone(),
-        features: first.features.clone(),
-        rack: None,
-        log_dirs: Vec::new(),
-    };
-    submit(&wire.world, Command::RegisterBroker(register));
-    let topic = NewTopic {
-        name: Arc::from("s"),
-        partitions: -1,
-        replication_factor: -1,
-        assignments: Vec::from_iter((0..partitions).map(|at| (at, vec![LEADER, FOLLOWER]))),
-        configs: BTreeMap::new(),
-    };
-    let create = CreateTopics {
-        topics: vec![topic],
-        defaults: TopicDefaults {
-            partitions: 1,
-            replication_factor: 1,
-        },
-        validate_only: false,
-    };
-    submit(&wire.world, Command::CreateTopics(create));
+    submit(&wire.world, register_follower(&wire.world));
+    submit(&wire.world, create_replicated("s", partitions));
     wire
 }
 

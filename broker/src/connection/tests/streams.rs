@@ -1,13 +1,10 @@
 //! Tests of replication streams, between the production fetcher of a second broker and this
 //! broker's connection. They count round trips, requests and visits of partitions.
 
-use std::collections::BTreeMap;
-
-use ottla_controller::command::{CreateTopics, NewTopic, RegisterBroker, TopicDefaults};
 use ottla_controller::{Command, Limits, decide};
 use ottla_protocol::fetch_stream::{DurableOffset, StreamRequest};
 use ottla_protocol::private_tags::STREAM_TAG;
-use ottla_protocol::types::{BrokerId as NodeId, LeaderEpoch};
+use ottla_protocol::types::LeaderEpoch;
 use ottla_replica::clock::Times;
 use ottla_replica::fetcher::{FETCH_VERSION, Fetcher};
 use ottla_replica::following::FetcherId;
@@ -15,10 +12,8 @@ use ottla_replica::testing::TestReplicas;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
+use super::second_broker::{LEADER, create_replicated, register_follower};
 use super::*;
-
-const LEADER: NodeId = NodeId(1);
-const FOLLOWER: NodeId = NodeId(2);
 
 /// A leader and its follower. The follower's disk syncs only when a test says so.
 struct Pair {
@@ -47,16 +42,8 @@ fn pair(response_max_bytes: &str) -> Pair {
         sent: Vec::new(),
         responses: 0,
     };
-    let first = pair.wire.world.image().brokers.get(LEADER).unwrap().clone();
-    pair.decide(&Command::RegisterBroker(RegisterBroker {
-        broker_id: FOLLOWER,
-        cluster_id: None,
-        incarnation_id: uuid::Uuid::from_u128(2),
-        endpoints: first.endpoints.clone(),
-        features: first.features.clone(),
-        rack: None,
-        log_dirs: Vec::new(),
-    }));
+    let register = register_follower(&pair.wire.world);
+    pair.decide(&register);
     pair.create("s", 1, "commit");
     pair.round_trip();
     pair.round_trip();
@@ -74,21 +61,7 @@ impl Pair {
     }
 
     fn create(&mut self, name: &str, partitions: i32, durability: &str) {
-        let topic = NewTopic {
-            name: Arc::from(name),
-            partitions: -1,
-            replication_factor: -1,
-            assignments: Vec::from_iter((0..partitions).map(|at| (at, vec![LEADER, FOLLOWER]))),
-            configs: BTreeMap::new(),
-        };
-        self.decide(&Command::CreateTopics(CreateTopics {
-            topics: vec![topic],
-            defaults: TopicDefaults {
-                partitions: 1,
-                replication_factor: 1,
-            },
-            validate_only: false,
-        }));
+        self.decide(&create_replicated(name, partitions));
         for broker in [&**self.wire.world, &self.follower] {
             broker.configure(name, "ottla.durability", durability);
         }
