@@ -43,6 +43,11 @@ struct Index {
 }
 
 impl Index {
+    fn active_fetchers(&self) -> u64 {
+        let shares = self.shares.values();
+        shares.filter(|share| !share.partitions.is_empty()).count() as u64
+    }
+
     fn add(&mut self, partition: &Arc<Partition>, leader: BrokerId) {
         let key = partition.key();
         let number = (key.0.0.as_u128() as u32).wrapping_add(key.1.unsigned_abs());
@@ -60,6 +65,8 @@ impl Index {
 pub struct Following {
     index: Mutex<Index>,
     version: AtomicU64,
+    /// A copy of the index's count, because fetchers read it for every request.
+    active_fetchers: AtomicU64,
     notifier: Arc<Notifier>,
     /// The progress of the followed replicas that a move is adding.
     pub moves: Arc<MoveProgress>,
@@ -69,6 +76,11 @@ impl Following {
     /// Returns a counter that increases with every change.
     pub(crate) fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
+    }
+
+    /// Returns the number of fetchers that have a partition.
+    pub(crate) fn active_fetchers(&self) -> u64 {
+        self.active_fetchers.load(Ordering::Relaxed)
     }
 
     /// Sets the broker that the partition is fetched from. `None` stops following. It counts as a
@@ -85,6 +97,8 @@ impl Following {
         if let Some(leader) = leader {
             index.add(partition, leader);
         }
+        self.active_fetchers
+            .store(index.active_fetchers(), Ordering::Relaxed);
         self.version.fetch_add(1, Ordering::AcqRel);
     }
 
@@ -99,6 +113,8 @@ impl Following {
                 index.add(partition, id.leader);
             }
         }
+        self.active_fetchers
+            .store(index.active_fetchers(), Ordering::Relaxed);
     }
 
     /// Returns the notifier that is notified when [`Following::take_changed`] has a fetcher to

@@ -29,6 +29,8 @@ impl Budget {
     pub const VALIDATION: Budget = budget(8, 2 << 30);
     /// Large responses that were copied into memory and are not sent yet.
     pub const RESPONSES: Budget = budget(16, 1 << 30);
+    /// The windows of all replica fetchers.
+    pub const REPLICA_WINDOWS: Budget = budget(16, 1 << 30);
     /// Results of state queries that have not been fetched. A client accepts no more than the
     /// maximum in one response.
     pub const STATE_RESULTS: Budget = budget(16, 250 << 20);

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use ottla_config::Replication;
+use ottla_config::memory::Budget;
 use ottla_controller::version::Level;
 
 use super::session::{Changes, Limits, Mode, Outgoing};
@@ -16,6 +17,15 @@ const CREDITS: u64 = 16;
 const CREDITS_PER_RESPONSE_MAX: u64 = 4;
 /// A sync is overdue after this many times `replica.fetch.wait.max.ms`.
 const STALL_FETCHES: u32 = 2;
+
+/// Returns the bytes that one fetcher may have under way. The fetchers divide one memory budget,
+/// which holds at least the one window that `replica.fetch.response.max.bytes` asks for.
+fn window_bytes(parts: &FetcherParts) -> u64 {
+    let config = parts.live_config.get();
+    let full = config.replication.fetch_response_max_bytes * (CREDITS / CREDITS_PER_RESPONSE_MAX);
+    let budget = config.memory.bytes_for(Budget::REPLICA_WINDOWS) as u64;
+    full.min(budget.max(full) / parts.following.active_fetchers().max(1))
+}
 
 impl Fetcher {
     /// Returns the requests to send now, in order. Call it after each response, when the fetcher's
@@ -73,7 +83,7 @@ impl Fetcher {
         let resumes_in_ms = resumes_in.map_or(u64::MAX, |left| left.as_millis() as u64);
         let mut limits = Limits {
             max_wait_ms: config.fetch_wait_max_ms.min(resumes_in_ms),
-            max_bytes: config.fetch_response_max_bytes,
+            max_bytes: config.fetch_response_max_bytes.min(window_bytes(parts)),
             partition_max_bytes: config.fetch_max_bytes,
         };
         if may_stream && self.session.epoch == 0 {
@@ -100,7 +110,7 @@ impl Fetcher {
             return Err(Reconnect);
         }
         let mut changes = self.changes(parts, config, now);
-        let credit_bytes = (config.fetch_response_max_bytes / CREDITS_PER_RESPONSE_MAX).max(1);
+        let credit_bytes = (window_bytes(parts) / CREDITS).max(1);
         let window = if self.syncs.is_dirty_budget_spent() {
             CREDITS_PER_RESPONSE_MAX
         } else {

@@ -232,6 +232,30 @@ fn a_partition_leaves_the_stream_while_its_sync_is_overdue() {
 }
 
 #[test]
+fn the_fetchers_divide_one_memory_budget() {
+    // Returns the bytes that one fetcher allows in a plain fetch, and in all credits of a stream.
+    let allowed = |memory_bytes: &str, leaders: i32| {
+        let test = TestReplicas::with_config(&[("ottla.memory.bytes", memory_bytes)]);
+        test.create_topic("t", leaders + 1);
+        follow(&test, 0, EPOCH);
+        let following = &test.replicas.following;
+        for index in 1..=leaders {
+            following.set(&test.partition("t", index), Some(BrokerId(10 + index)));
+        }
+        // A fetcher without partitions needs no window.
+        following.set(&test.partition("t", leaders), None);
+        let mut fetcher = new_fetcher(0);
+        let plain = ask(&test, &mut fetcher, 0)[0].max_bytes;
+        answer(&test, &mut fetcher, streamed(0, 0));
+        let credits = ask(&test, &mut fetcher, 0);
+        (plain, credits.iter().map(|it| it.max_bytes).sum::<i32>())
+    };
+    assert_eq!(allowed("268435456", 1), (4 << 20, 16 << 20));
+    assert_eq!(allowed("268435456", 8), (2 << 20, 2 << 20));
+    assert_eq!(allowed("8589934592", 8), (10 << 20, 40 << 20));
+}
+
+#[test]
 fn the_partitions_of_a_leader_are_spread_over_its_fetchers() {
     let test = TestReplicas::with_config(&[("num.replica.fetchers", "0")]);
     assert_eq!(test.replicas.live_config.get().replication.fetchers, 1);

@@ -62,7 +62,8 @@ pub(super) const KEYS: &[Key] = &[
         "replica.fetch.response.max.bytes",
         "10485760",
         "Maximum bytes in the response to a follower's fetch. The window of a replication stream \
-         is four times as large, and each of its responses has at most a quarter of this size. \
+         is up to four times as large, and each of its responses has at most a quarter of this \
+         size. Windows are smaller if together they would exceed their memory budget. \
          The default shrinks with ottla.memory.bytes.",
     )
     .at_least(0)
