@@ -55,6 +55,7 @@ pub fn observe(broker: &Broker) -> Observation {
         software: broker.clients.by_software(),
         recent_requests: broker.metrics.recent_requests(broker.clock.now()),
         fetch_sessions: broker.sessions.len(),
+        replica_fetchers: broker.replicas.following.fetchers_by_state(),
         share_sessions: broker.shares.sessions.count(),
         dead_letters_waiting: shares::dead_letters_waiting(broker),
         links: broker

@@ -28,7 +28,7 @@ use ottla_protocol::types::BrokerId;
 
 use crate::clock::Clock;
 use crate::flusher::FlushQueue;
-use crate::following::{FetcherId, Following};
+use crate::following::{FetcherId, FetcherState, Following};
 use crate::live_config::LiveConfig;
 use crate::log_starts::LogStarts;
 use crate::metadata::MetadataCache;
@@ -74,6 +74,10 @@ pub struct Fetcher {
     syncs: Syncs,
     /// The time at which a stream replaces its used credits, unless a report does so earlier.
     credits_due_at: Option<Instant>,
+    /// Whether the leader has answered without an error on the current connection.
+    is_answered: bool,
+    /// The state that the metrics show.
+    published: Option<FetcherState>,
 }
 
 impl Fetcher {
@@ -85,6 +89,8 @@ impl Fetcher {
             session: Session::default(),
             syncs: Syncs::new(synced),
             credits_due_at: None,
+            is_answered: false,
+            published: None,
         }
     }
 
@@ -92,6 +98,7 @@ impl Fetcher {
     pub fn reconnected(&mut self) {
         self.start_session();
         self.session.mode = Mode::Fetches;
+        self.is_answered = false;
         for followed in self.partitions.all.values_mut() {
             followed.lost_at = None;
         }
@@ -101,6 +108,17 @@ impl Fetcher {
     /// of its partitions would not know. Blocks on disk I/O.
     pub fn close(&mut self, parts: &FetcherParts) {
         self.partitions.save_log_starts(parts, parts.clock.now());
+    }
+
+    fn publish_state(&mut self, parts: &FetcherParts) {
+        let state = match self.session.mode {
+            Mode::Stream => FetcherState::Streaming,
+            _ if self.is_answered => FetcherState::Fetching,
+            _ => FetcherState::Connecting,
+        };
+        if self.published.replace(state) != Some(state) {
+            parts.following.set_state(self.id, state);
+        }
     }
 
     /// Makes the next request start a new fetch session, and the leader close the old one.

@@ -25,9 +25,30 @@ pub struct FetcherId {
     pub index: u32,
 }
 
+/// How a fetcher replicates.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum FetcherState {
+    /// The leader has not answered on the current connection.
+    #[default]
+    Connecting,
+    Fetching,
+    Streaming,
+}
+
+impl FetcherState {
+    fn name(self) -> &'static str {
+        match self {
+            FetcherState::Connecting => "connecting",
+            FetcherState::Fetching => "fetching",
+            FetcherState::Streaming => "streaming",
+        }
+    }
+}
+
 /// The partitions of one fetcher.
 #[derive(Default)]
 struct Share {
+    state: FetcherState,
     partitions: BTreeMap<Key, Arc<Partition>>,
     /// The partitions that were added, removed or reassigned since the fetcher last asked.
     changes: BTreeSet<Key>,
@@ -81,6 +102,23 @@ impl Following {
     /// Returns the number of fetchers that have a partition.
     pub(crate) fn active_fetchers(&self) -> u64 {
         self.active_fetchers.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_state(&self, id: FetcherId, state: FetcherState) {
+        if let Some(share) = self.index.lock().shares.get_mut(&id) {
+            share.state = state;
+        }
+    }
+
+    /// Counts the fetchers that have a partition, by their leader's id and their state.
+    pub fn fetchers_by_state(&self) -> BTreeMap<(i32, &'static str), usize> {
+        let mut counts = BTreeMap::new();
+        for (id, share) in &self.index.lock().shares {
+            if !share.partitions.is_empty() {
+                *counts.entry((id.leader.0, share.state.name())).or_default() += 1;
+            }
+        }
+        counts
     }
 
     /// Sets the broker that the partition is fetched from. `None` stops following. It counts as a

@@ -194,6 +194,8 @@ pub struct Observation {
     pub software: BTreeMap<(String, String), usize>,
     pub recent_requests: Latencies,
     pub fetch_sessions: usize,
+    /// The number of replica fetchers by their leader's id and their state.
+    pub replica_fetchers: BTreeMap<(i32, &'static str), usize>,
     pub share_sessions: usize,
     /// The number of records that wait for their dead letters.
     pub dead_letters_waiting: u64,

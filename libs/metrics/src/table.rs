@@ -1192,6 +1192,18 @@ pub const METRICS: &[Metric] = &[
         Number(|gathered| gathered.observation.cleaner.last_round_ms as f64 / 1e3),
     ),
     gauge(
+        "ottla_replica_fetchers",
+        "fetchers",
+        "Replica fetchers with which this broker follows a leader. The state is streaming, \
+         fetching (one request at a time, below feature level 2 or if the leader grants no \
+         stream) or connecting.",
+        Labeled(&["leader", "state"], |gathered, samples| {
+            for (&(leader, state), &count) in &gathered.observation.replica_fetchers {
+                samples.add(&[&leader.to_string(), state], count as f64);
+            }
+        }),
+    ),
+    gauge(
         "ottla_fetch_sessions",
         "sessions",
         "Cached fetch sessions.",

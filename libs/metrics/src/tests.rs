@@ -75,6 +75,7 @@ fn observation() -> Observation {
         ],
         is_active_controller: true,
         fetch_sessions: 3,
+        replica_fetchers: BTreeMap::from([((2, "streaming"), 4)]),
         groups: groups(),
         archive: ArchiveSample::default(),
         table_lag_records: 0,
@@ -357,6 +358,8 @@ fn the_promised_names_carry_exact_numbers() {
     assert_eq!(of(r#"ottla_connections_closed_total{reason="idle"}"#), "1");
     assert_eq!(of("ottla_flush_failures_total"), "1");
     assert_eq!(of("ottla_fetch_sessions"), "3.0");
+    let streaming = r#"ottla_replica_fetchers{leader="2",state="streaming"}"#;
+    assert_eq!(of(streaming), "4.0");
 }
 
 #[test]

@@ -37,6 +37,7 @@ impl Fetcher {
     ) -> Result<Vec<Outgoing>, Reconnect> {
         let config = parts.live_config.get();
         let config = &config.replication;
+        self.publish_state(parts);
         let has_news = self.partitions.take_changes(parts, self.id);
         self.partitions.resume(now);
         let stall_after = Duration::from_millis(config.fetch_wait_max_ms) * STALL_FETCHES;

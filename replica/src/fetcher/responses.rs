@@ -59,6 +59,7 @@ impl Fetcher {
                 Mode::Declined
             };
         }
+        self.is_answered = true;
         let mut outcome = Outcome::default();
         let submission = Submission::begin();
         for topic in response.responses {

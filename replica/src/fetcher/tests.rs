@@ -232,6 +232,24 @@ fn a_partition_leaves_the_stream_while_its_sync_is_overdue() {
 }
 
 #[test]
+fn a_fetcher_is_counted_in_its_state_while_it_has_a_partition() {
+    for (response, expected) in [(streamed(0, 0), "streaming"), (record_at(0), "fetching")] {
+        let test = TestReplicas::with_config(&[]);
+        let counts = || Vec::from_iter(test.replicas.following.fetchers_by_state());
+        let (partition, mut fetcher) = following(&test, EPOCH);
+        assert_eq!(counts(), [((LEADER.0, "connecting"), 1)]);
+        answer(&test, &mut fetcher, response);
+        ask(&test, &mut fetcher, 0);
+        assert_eq!(counts(), [((LEADER.0, expected), 1)]);
+        fetcher.reconnected();
+        ask(&test, &mut fetcher, 0);
+        assert_eq!(counts(), [((LEADER.0, "connecting"), 1)]);
+        test.replicas.following.set(&partition, None);
+        assert!(counts().is_empty());
+    }
+}
+
+#[test]
 fn the_fetchers_divide_one_memory_budget() {
     // Returns the bytes that one fetcher allows in a plain fetch, and in all credits of a stream.
     let allowed = |memory_bytes: &str, leaders: i32| {
