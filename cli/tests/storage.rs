@@ -173,6 +173,44 @@ fn every_file_of_a_directory_can_be_shown() {
     assert_eq!(missing.status.code(), Some(3));
 }
 
+#[test]
+fn recent_append_times_are_shown_up_to_a_torn_entry() {
+    let entry = [
+        &30_u32.to_be_bytes()[..],
+        &0x0f03_1e59_u32.to_be_bytes(),
+        &1_u128.to_be_bytes(),
+        &3_i32.to_be_bytes(),
+        &7_i32.to_be_bytes(),
+        // As zigzag numbers: no skew, a gap of 5 offsets, 2 offsets at 50 ms, and 1 after 10 more.
+        &[1, 9, 4, 100, 2, 20],
+    ]
+    .concat();
+    let data = tempfile::tempdir().unwrap();
+    let dump = |name: &str, tail: &[u8], flags: &[&str]| {
+        let path = data.path().join(name);
+        std::fs::write(&path, [&entry[..], tail].concat()).unwrap();
+        let command = ["storage", "dump", path.to_str().unwrap(), "-o", "json"];
+        let shown = ottla(&[&command[..], flags].concat());
+        (shown.status.code(), json(&shown)[0]["entries"].clone())
+    };
+    let row = |start_offset: i64, end_offset: i64, append_time: i64| {
+        serde_json::json!({
+            "position": 0, "topic_id": "AAAAAAAAAAAAAAAAAAAAAQ", "partition": 3, "leader_epoch": 7,
+            "start_offset": start_offset, "end_offset": end_offset, "append_time": append_time,
+            "marker_skew_ms": null, "valid": true,
+        })
+    };
+    let all = dump("ottla-append-times-0", &[0; 20], &[]);
+    let rows = vec![row(5, 7, 50), row(7, 8, 60)];
+    assert_eq!(all, (Some(0), Value::Array(rows)));
+    let later = dump("ottla-append-times-0", &entry, &["--from", "7", "-n", "1"]);
+    assert_eq!(later, (Some(0), Value::Array(vec![row(7, 8, 60)])));
+    let (code, torn) = dump("ottla-append-times-1", &entry[..20], &[]);
+    assert_eq!(code, Some(8));
+    assert_eq!(torn[2]["position"], 38);
+    assert_eq!(torn[2]["valid"], false);
+}
+
 fn values(broker: &Broker) -> Vec<String> {
     let read = broker.ottla(&["consume", "orders", "-e", "-f", "%v\\n"]);
     assert!(read.status.success(), "{read:?}");

@@ -38,7 +38,7 @@ mod tests;
 pub use expired::Kept;
 pub(super) use local_start::read_local_start;
 pub use ottla_protocol::append_times::{AppendTimeMetadata, Removals, Span, WindowBound};
-pub use recent::{NewTimes, RecentTimes};
+pub use recent::{FILES as RECENT_TIMES_FILES, NewTimes, RecentEntry, RecentTimes};
 pub use shrink::Shrinking;
 pub(super) use timeline::UnsyncedTimes;
 pub use timeline::{Reached, Timeline};

@@ -124,6 +124,9 @@ fn dump_file(
             return Ok(!producers(&read()?, offset, printer));
         }
         None if journal::is_journal(name) => return journal::dump(args, disk, path, printer),
+        None if dump::RECENT_TIMES_FILES.contains(&name) => {
+            return Ok(!recent_times(args, &read()?, printer));
+        }
         None if name.ends_with("-checkpoint") => return Ok(!checkpoint(name, &read()?, printer)),
         None if named || name == "partition.metadata" || name == "meta.properties" => {
             for line in String::from_utf8_lossy(&read()?).lines() {
@@ -157,6 +160,52 @@ fn checkpoint(name: &str, bytes: &[u8], printer: &mut Printer) -> bool {
         printer.row(columns, vec![topic, index, json!(offset.0)]);
     }
     true
+}
+
+const APPEND_TIME: &[&str] = &[
+    "position",
+    "topic_id",
+    "partition",
+    "leader_epoch",
+    "start_offset",
+    "end_offset",
+    "append_time",
+    "marker_skew_ms",
+    "valid",
+];
+
+/// Dumps a log directory's recent append times, with one row for each range of offsets. Returns
+/// false if the file is damaged.
+fn recent_times(args: &DumpArgs, bytes: &[u8], printer: &mut Printer) -> bool {
+    let mut left = args.limit.unwrap_or(u64::MAX);
+    let damage = dump::recent_times(bytes, &mut |position, entry| {
+        let (topic_id, partition) = entry.key;
+        for span in &entry.spans {
+            if left == 0 || (span.from.0 < args.from && span.end.0 <= args.from) {
+                continue;
+            }
+            left -= 1;
+            let cells = cells![
+                position,
+                topic_id.to_string(),
+                partition,
+                entry.last_epoch.0,
+                span.from.0,
+                span.end.0,
+                span.time_ms,
+                entry.marker_skew_ms,
+                true
+            ];
+            printer.row(APPEND_TIME, cells);
+        }
+    });
+    if let Some(position) = damage {
+        let mut cells = vec![Value::Null; APPEND_TIME.len()];
+        cells[0] = json!(position);
+        cells[APPEND_TIME.len() - 1] = json!(false);
+        printer.row(APPEND_TIME, cells);
+    }
+    damage.is_none()
 }
 
 fn aborted(bytes: &[u8], printer: &mut Printer) {

@@ -33,7 +33,7 @@ use crate::log::unsynced::Barrier;
 mod tests;
 
 /// The files, in the root of a log directory.
-const FILES: [&str; 2] = ["ottla-append-times-0", "ottla-append-times-1"];
+pub const FILES: [&str; 2] = ["ottla-append-times-0", "ottla-append-times-1"];
 /// A file of this size takes no more entries, which bounds the memory of the next startup.
 const FILE_BYTES_MAX: u64 = 128 << 20;
 /// The maximum number of logs whose own files are open at a time.
@@ -52,11 +52,11 @@ pub struct NewTimes {
 }
 
 /// The append times of one log that one write has added.
-struct Entry {
-    key: Key,
-    last_epoch: LeaderEpoch,
-    marker_skew_ms: Option<i64>,
-    spans: Vec<Span>,
+pub struct RecentEntry {
+    pub key: Key,
+    pub last_epoch: LeaderEpoch,
+    pub marker_skew_ms: Option<i64>,
+    pub spans: Vec<Span>,
 }
 
 /// One use of a file, from its first entry to its removal.
@@ -97,7 +97,7 @@ impl Log {
         let Some(last_epoch) = self.epochs.epoch_of(Offset(end.0 - 1)) else {
             return false;
         };
-        let entry = Entry {
+        let entry = RecentEntry {
             key: (self.topic_id, partition),
             last_epoch,
             marker_skew_ms,
@@ -110,7 +110,7 @@ impl Log {
     }
 
     /// Takes over the times of the records that this log still has.
-    fn restore_times(&self, mut entries: Vec<Entry>) {
+    fn restore_times(&self, mut entries: Vec<RecentEntry>) {
         let log_end = self.log_end_offset;
         let mut epochs = self.epochs.preceded_by(&self.deleted_epochs);
         epochs.truncate_from_end(log_end);
@@ -131,7 +131,7 @@ impl Log {
     }
 }
 
-impl Entry {
+impl RecentEntry {
     fn put(&self, out: &mut BytesMut) {
         let mut body = BytesMut::new();
         body.put_slice(self.key.0.0.as_bytes());
@@ -144,10 +144,10 @@ impl Entry {
     }
 
     /// Returns `None` at the end, and for an entry that is torn or damaged.
-    fn read(reader: &mut Reader<'_>) -> Option<Entry> {
+    pub(in crate::log) fn read(reader: &mut Reader<'_>) -> Option<RecentEntry> {
         let len = usize::try_from(reader.i32().ok()?).ok()?;
         let body = &mut checked(reader, len)?;
-        Some(Entry {
+        Some(RecentEntry {
             key: (body.topic_id().ok()?, body.i32().ok()?),
             last_epoch: LeaderEpoch(body.i32().ok()?),
             marker_skew_ms: optional(body)?,
@@ -180,7 +180,7 @@ impl RecentTimes {
             };
             let mut reader = Reader::new(&bytes);
             let mut valid = 0;
-            while let Some(entry) = Entry::read(&mut reader) {
+            while let Some(entry) = RecentEntry::read(&mut reader) {
                 let encoded = &bytes[valid..reader.position()];
                 let known = found.entry(entry.key).or_default();
                 known.extend_from_slice(encoded);
@@ -200,7 +200,7 @@ impl RecentTimes {
             return;
         };
         let mut reader = Reader::new(&bytes);
-        log.restore_times(std::iter::from_fn(|| Entry::read(&mut reader)).collect());
+        log.restore_times(std::iter::from_fn(|| RecentEntry::read(&mut reader)).collect());
         let end = log.timeline().memory.lock().last().end;
         for generation in &self.generations {
             let covered = (Arc::clone(log.timeline()), end);

@@ -9,10 +9,12 @@ use bytes::Bytes;
 use ottla_protocol::batch::{BatchHeader, RecordBatch};
 use ottla_protocol::record::{Record, RecordError, RecordLimits, Records};
 use ottla_protocol::types::Offset;
+use ottla_protocol::wire::Reader;
 
 use crate::disk::{Disk, DiskFile, read_exact_at};
 use crate::log::AbortedTransaction;
 use crate::log::error::Fault;
+pub use crate::log::history::{RECENT_TIMES_FILES, RecentEntry};
 use crate::log::index::{aborted_entry, be_i64, be_u32};
 use crate::log::producers::{Producers, snapshot};
 use crate::log::scan::{Scan, ScanError, WALK_BYTES};
@@ -125,6 +127,19 @@ pub fn transaction_index(bytes: &[u8]) -> Vec<AbortedTransaction> {
 /// The producers in a snapshot of `offset`; `None` when it is damaged.
 pub fn producer_snapshot(bytes: &[u8], offset: Offset) -> Option<Producers> {
     snapshot::decode(bytes, offset)
+}
+
+/// Calls `visit` with the position of each entry in a file of recent append times. Like a startup,
+/// it ends at the first invalid entry, and returns its position unless only zeros are left.
+pub fn recent_times(bytes: &[u8], visit: &mut dyn FnMut(usize, &RecentEntry)) -> Option<usize> {
+    let mut reader = Reader::new(bytes);
+    let mut position = 0;
+    while let Some(entry) = RecentEntry::read(&mut reader) {
+        visit(position, &entry);
+        position = reader.position();
+    }
+    let is_damaged = bytes[position..].iter().any(|byte| *byte != 0);
+    is_damaged.then_some(position)
 }
 
 /// Returns every file under a directory, ordered by name. Descends only one level from the root,
