@@ -24,6 +24,7 @@ use ottla_protocol::batch::{Compression as BatchCompression, TimestampType as Ba
 use ottla_protocol::record::Codec;
 use ottla_protocol::schema_id::SCHEMAS_TOPIC;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId, TopicPartition};
+use ottla_storage::disk::release_free_memory;
 use ottla_storage::journal::{ALL_SEGMENTS, FlushTiming};
 use ottla_storage::log::{Log, LogConfig, LogError, TailBudget, Validation};
 use ottla_storage::{checkpoint, layout};
@@ -51,6 +52,9 @@ use crate::partition::{
 };
 use crate::strays::Strays;
 use crate::trust::Trust;
+
+/// After creating this many logs of a topic, the broker returns its free pages to the system.
+const MANY_LOGS: usize = 1_024;
 
 /// The parts of the broker that create, reconfigure and delete its replicas. Each is documented at
 /// the field of the same name of the replica manager.
@@ -295,6 +299,7 @@ fn host_topic(
         }
     }
     let is_new = !(missing.is_empty() && reassigned.is_empty());
+    let are_many = missing.len() >= MANY_LOGS;
     let config = Arc::new(topic_config(&applier.config, image, &topic.name));
     for (index, placed) in create::logs(applier, topic, missing, &config) {
         let assigned = &topic.partitions[index as usize];
@@ -310,6 +315,10 @@ fn host_topic(
         remove_replica(applier, listener, topic, &partition, now);
     }
     listener.hosted(&hosted);
+    if are_many {
+        // The temporary lists of the creation were about as large as the partitions are.
+        release_free_memory();
+    }
 }
 
 /// Stops a replica that was reassigned to other brokers and deletes its log.

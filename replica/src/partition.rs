@@ -52,6 +52,7 @@ use ottla_controller::record::{BrokerEpoch, PartitionEpoch};
 use ottla_controller::tier::TierState;
 use ottla_metrics::PartitionCounters;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId, TopicPartition};
+use ottla_storage::lazy::Lazy;
 use ottla_storage::log::compact::TombstoneGuard;
 use ottla_storage::log::{
     AppendError, BadBatchRange, Log, LogConfig, LogError, ReadError, RecordValidator,
@@ -286,7 +287,7 @@ enum LogSlot {
     Offline,
     /// Deleted, or closed at shutdown. In the latter case it holds the offsets for the checkpoint
     /// files.
-    Closed(Option<CheckpointOffsets>),
+    Closed(Option<Box<CheckpointOffsets>>),
 }
 
 struct Inner {
@@ -295,16 +296,16 @@ struct Inner {
     state: PartitionState,
     /// Produce requests that wait for the high watermark, with their required offset, in ascending
     /// order.
-    produces: VecDeque<(Offset, Arc<ProduceWait>)>,
+    produces: Lazy<VecDeque<(Offset, Arc<ProduceWait>)>>,
     /// Produce requests that wait for a flush because the dirty budget is exhausted, in the same
     /// order.
-    slowed: VecDeque<(Offset, Arc<ProduceWait>)>,
+    slowed: Lazy<VecDeque<(Offset, Arc<ProduceWait>)>>,
     dirty: DirtyShare,
     config: Arc<TopicConfig>,
     /// Whether the log was read or written since the last idle check.
     used: bool,
     /// Set while the partition is being moved to another directory.
-    moving: Option<Moving>,
+    moving: Option<Box<Moving>>,
     /// Set during the last step of a move, when writes and flushes are paused.
     is_paused: bool,
     /// Whether a flush was requested while flushes were paused.
@@ -403,8 +404,8 @@ impl Partition {
             slot,
             dir_assignment: new.dir_assignment,
             state,
-            produces: VecDeque::new(),
-            slowed: VecDeque::new(),
+            produces: Lazy::default(),
+            slowed: Lazy::default(),
             dirty,
             config: Arc::clone(&new.config),
             used: false,
@@ -580,9 +581,10 @@ impl Partition {
     pub fn release_if_idle(&self, now_ms: i64) -> bool {
         self.with(|inner, effects| {
             let used = std::mem::take(&mut inner.used);
-            if !used {
-                inner.produces.shrink_to_fit();
-                inner.slowed.shrink_to_fit();
+            for waits in [&mut inner.produces, &mut inner.slowed] {
+                if !used && waits.is_empty() {
+                    *waits = Lazy::default();
+                }
             }
             let frees_more = inner.log_mut().is_ok_and(|log| {
                 log.expire_producers(now_ms);
@@ -939,7 +941,7 @@ impl Partition {
         if !inner.state.insync.is_replicated() {
             marks.high_watermark = log.recovery_point().max(marks.high_watermark);
         }
-        inner.slot = LogSlot::Closed(Some(marks));
+        inner.slot = LogSlot::Closed(Some(Box::new(marks)));
         closed
     }
 
@@ -988,8 +990,12 @@ impl Partition {
 impl Inner {
     /// Wakes all waiting produce requests so that they check their outcome.
     fn fire_produces(&mut self, effects: &mut Effects) {
-        let waits = self.produces.drain(..).chain(self.slowed.drain(..));
-        effects.produces.extend(waits.map(|(_, wait)| wait));
+        let queues = [self.produces.allocated(), self.slowed.allocated()];
+        for waits in queues.into_iter().flatten() {
+            effects
+                .produces
+                .extend(waits.drain(..).map(|(_, wait)| wait));
+        }
     }
 
     fn check_leads(&self) -> Result<(), PartitionError> {
@@ -1007,7 +1013,7 @@ impl Inner {
                 marks.log_start_offset = marks.log_start_offset.max(log.requested_start);
                 Some(marks)
             }
-            LogSlot::Closed(marks) => *marks,
+            LogSlot::Closed(marks) => marks.as_deref().copied(),
             LogSlot::Offline => None,
         }
     }

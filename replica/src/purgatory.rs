@@ -17,6 +17,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use ottla_storage::lazy::{Empty, Lazy};
+
 use crate::sync::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize};
 use ready_list::Change;
 
@@ -266,44 +268,56 @@ impl<'a> LazyWait<'a> {
 pub struct WatchKey(usize);
 
 /// The delayed fetches and fetch sessions of one partition, guarded by one of its locks.
-/// Registering and removing a fetch are O(1), and a partition without readers allocates no memory.
+/// Registering and removing a fetch are O(1), and nothing is allocated before the first reader.
 #[derive(Debug, Default)]
-pub struct Watches {
+pub struct Watches(Lazy<Registered>);
+
+#[derive(Debug, Default)]
+struct Registered {
     slots: Vec<Option<Arc<FetchWait>>>,
     free: Vec<usize>,
     /// The fetch sessions that include the partition, each with its slot number for it.
     sessions: Vec<(Arc<ReadyList>, u32)>,
 }
 
+impl Empty for Registered {
+    const EMPTY: &'static Self = &Registered {
+        slots: Vec::new(),
+        free: Vec::new(),
+        sessions: Vec::new(),
+    };
+}
+
 impl Watches {
     pub fn register(&mut self, wait: Arc<FetchWait>) -> WatchKey {
-        match self.free.pop() {
+        match self.0.free.pop() {
             Some(slot) => {
                 debug_assert!(
-                    self.slots[slot].is_none(),
+                    self.0.slots[slot].is_none(),
                     "a free slot must not hold a watch"
                 );
-                self.slots[slot] = Some(wait);
+                self.0.slots[slot] = Some(wait);
                 WatchKey(slot)
             }
             None => {
-                self.slots.push(Some(wait));
-                WatchKey(self.slots.len() - 1)
+                self.0.slots.push(Some(wait));
+                WatchKey(self.0.slots.len() - 1)
             }
         }
     }
 
     pub fn remove(&mut self, key: WatchKey) {
         if self
+            .0
             .slots
             .get_mut(key.0)
             .is_some_and(|slot| slot.take().is_some())
         {
-            self.free.push(key.0);
+            self.0.free.push(key.0);
         }
-        if self.free.len() == self.slots.len() {
-            self.slots = Vec::new();
-            self.free = Vec::new();
+        if self.0.free.len() == self.0.slots.len() {
+            self.0.slots = Vec::new();
+            self.0.free = Vec::new();
         }
     }
 
@@ -311,20 +325,21 @@ impl Watches {
     pub fn add_session(&mut self, list: &Arc<ReadyList>, slot: u32) {
         if self.position_of(list, slot).is_none() {
             // Most partitions have one or two sessions.
-            self.sessions.reserve_exact(1);
-            self.sessions.push((Arc::clone(list), slot));
+            self.0.sessions.reserve_exact(1);
+            self.0.sessions.push((Arc::clone(list), slot));
         }
     }
 
     pub fn remove_session(&mut self, list: &Arc<ReadyList>, slot: u32) {
         if let Some(at) = self.position_of(list, slot) {
-            self.sessions.swap_remove(at);
-            self.sessions.shrink_to_fit();
+            self.0.sessions.swap_remove(at);
+            self.0.sessions.shrink_to_fit();
         }
     }
 
     fn position_of(&self, list: &Arc<ReadyList>, slot: u32) -> Option<usize> {
-        self.sessions
+        self.0
+            .sessions
             .iter()
             .position(|(known, its_slot)| *its_slot == slot && Arc::ptr_eq(known, list))
     }
@@ -349,15 +364,19 @@ impl Watches {
 
     #[inline]
     fn note(&mut self, change: Change, fire: &mut Vec<Arc<Waiter>>) {
-        for wait in self.slots.iter().flatten() {
+        let Some(registered) = self.0.allocated() else {
+            return;
+        };
+        for wait in registered.slots.iter().flatten() {
             wait.note(change, fire);
         }
-        self.sessions
+        registered
+            .sessions
             .retain(|(list, slot)| list.note(*slot, change, fire));
     }
 
     pub fn is_empty(&self) -> bool {
-        self.slots.len() == self.free.len() && self.sessions.is_empty()
+        self.0.slots.len() == self.0.free.len() && self.0.sessions.is_empty()
     }
 }
 
@@ -425,6 +444,15 @@ mod tests {
     }
 
     #[test]
+    fn a_change_without_readers_allocates_nothing() {
+        let mut watches = Watches::default();
+        watches.credit(1, &mut Vec::new());
+        watches.fire_all(&mut Vec::new());
+        watches.mark_sessions();
+        assert!(watches.is_empty() && !watches.0.is_allocated());
+    }
+
+    #[test]
     fn removed_slots_are_reused() {
         let (signal, _) = signal();
         let mut watches = Watches::default();
@@ -437,6 +465,6 @@ mod tests {
         assert_eq!(c, a);
         watches.remove(b);
         watches.remove(c);
-        assert!(watches.is_empty() && watches.slots.capacity() == 0);
+        assert!(watches.is_empty() && watches.0.slots.capacity() == 0);
     }
 }

@@ -16,5 +16,6 @@ pub mod disk;
 pub mod image;
 pub mod journal;
 pub mod layout;
+pub mod lazy;
 pub mod log;
 mod sync;

@@ -26,7 +26,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use ottla_protocol::batch::TimestampType;
 use ottla_protocol::record::{Codec, RecordLimits};
@@ -34,6 +34,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset, ProducerId, TopicId};
 
 use crate::disk::Disk;
 use crate::journal::FlushTiming;
+use crate::lazy::Lazy;
 use crate::sync::Mutex;
 
 mod ahead;
@@ -218,7 +219,7 @@ pub struct Log {
     journal: Option<JournalLink>,
     /// The batches for the next flush through the journal. The lock lets a flush, which begins
     /// with a shared reference, take them.
-    buffered: parking_lot::Mutex<Buffered>,
+    buffered: parking_lot::Mutex<Lazy<Buffered>>,
     /// All records below this offset are synced together with their indexes, epochs and producer
     /// state.
     checkpointed: Offset,
@@ -226,28 +227,28 @@ pub struct Log {
     /// The epochs of deleted records, from the one before the checkpointed log start offset on. The
     /// file keeps them, because a crash can bring records back, and because a copy that ends at the
     /// log start offset needs the last one to rule out a truncation.
-    deleted_epochs: EpochHistory,
+    deleted_epochs: Lazy<EpochHistory>,
     /// Incremented by each change to the epochs. `epochs_written` is the version in the file.
     epochs_version: u64,
     epochs_written: u64,
     /// Whether the latest epoch has no record yet. It then need not be written, because a restart
     /// begins a new epoch anyway.
     epoch_unused: bool,
-    producers: Producers,
-    idle_producers: IdleProducers,
+    producers: Lazy<Producers>,
+    idle_producers: Lazy<IdleProducers>,
     unwritten_firsts: UnwrittenFirsts,
     tail: Tail,
     directory: Directory,
     /// Producer snapshots in the directory.
-    snapshots: BTreeSet<Offset>,
+    snapshots: Lazy<BTreeSet<Offset>>,
     /// Producer snapshots taken at segment rolls, to be written by the next checkpoint.
-    pending_snapshots: Vec<(Offset, Vec<u8>)>,
+    pending_snapshots: Lazy<Vec<(Offset, Vec<u8>)>>,
     /// The position in the active segment up to which write-back has been requested.
     written_back: u32,
     /// Held while files other than segments are written. It contains the files' generation, so that
     /// a checkpoint superseded by a truncation or by compaction writes nothing.
-    writer: Arc<Mutex<Writer>>,
-    begun: parking_lot::Mutex<Begun>,
+    writer: LazyLock<Arc<Mutex<Writer>>>,
+    begun: parking_lot::Mutex<Lazy<Begun>>,
     generation: u64,
     truncations: u64,
     /// The offset below which the log has been compacted.
@@ -256,7 +257,7 @@ pub struct Log {
     /// started or ended there.
     sparse_to: Offset,
     /// The known corrupt ranges in segments; see `scrub.rs`.
-    holes: Vec<DamagedRange>,
+    holes: Lazy<Vec<DamagedRange>>,
     swap: Option<PendingSwap>,
     /// Whether compaction has built indexes that are not written yet.
     indexes_unwritten: bool,
@@ -266,7 +267,7 @@ pub struct Log {
     /// Whether bytes of a failed write may remain beyond the end of the active segment.
     trim_pending: bool,
     ahead: Ahead,
-    zeros: Zeros,
+    zeros: Lazy<Zeros>,
     timeline: OwnTimeline,
 }
 
@@ -315,31 +316,31 @@ impl Log {
             buffered: parking_lot::Mutex::default(),
             checkpointed: start,
             epochs: EpochHistory::default(),
-            deleted_epochs: EpochHistory::default(),
+            deleted_epochs: Lazy::default(),
             epochs_version: 0,
             epochs_written: 0,
             epoch_unused: false,
-            producers: Producers::default(),
-            idle_producers: IdleProducers::default(),
+            producers: Lazy::default(),
+            idle_producers: Lazy::default(),
             unwritten_firsts: UnwrittenFirsts::default(),
             directory: Directory::default(),
-            snapshots: BTreeSet::new(),
-            pending_snapshots: Vec::new(),
+            snapshots: Lazy::default(),
+            pending_snapshots: Lazy::default(),
             written_back: 0,
-            writer: Arc::new(Mutex::new(Writer::default())),
+            writer: LazyLock::new(|| Arc::new(Mutex::new(Writer::default()))),
             begun: parking_lot::Mutex::default(),
             generation: 0,
             truncations: 0,
             compacted_to: Offset::ZERO,
             sparse_to: Offset::ZERO,
-            holes: Vec::new(),
+            holes: Lazy::default(),
             swap: None,
             indexes_unwritten: false,
             damaged: false,
             poisoned: false,
             trim_pending: false,
             ahead: Ahead::default(),
-            zeros: Zeros::default(),
+            zeros: Lazy::default(),
         }
     }
 
@@ -456,6 +457,9 @@ impl Log {
     /// Expires the producers that have not written within the expiration time. Returns how many
     /// were removed from memory.
     pub fn expire_producers(&mut self, now_ms: i64) -> usize {
+        if !self.producers.is_allocated() && !self.idle_producers.is_allocated() {
+            return 0;
+        }
         let expiration_ms = self.config.producer_id_expiration_ms;
         self.idle_producers
             .expire((&*self.disk, &self.dir), now_ms, expiration_ms);
@@ -478,7 +482,8 @@ impl Log {
     /// Drops the state of ended transactions whose markers are now below the high watermark.
     /// Returns true if there were any, in which case the last stable offset may have advanced.
     pub fn high_watermark_advanced(&mut self, high_watermark: Offset) -> bool {
-        self.producers.forget_replicated(high_watermark)
+        let producers = self.producers.allocated();
+        producers.is_some_and(|producers| producers.forget_replicated(high_watermark))
     }
 
     /// Releases an idle log's reloadable resources: the tail cache, reserved space, and the handles

@@ -348,6 +348,10 @@ impl TopicsImage {
         match partitions.get_mut(index) {
             Some(existing) => *existing = partition,
             None => {
+                if partitions.len() == partitions.capacity() {
+                    // Doubling would leave up to half of a large allocation unused.
+                    partitions.reserve_exact(partitions.len() / 8 + 1);
+                }
                 partitions.push(partition);
                 self.partitions += 1;
             }

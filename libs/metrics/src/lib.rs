@@ -263,9 +263,14 @@ impl MetricsSnapshot {
     }
 }
 
+/// The counters of one partition. They are allocated by the first count, and dropped with the
+/// partition.
+#[derive(Debug, Default)]
+pub struct PartitionCounters(std::sync::OnceLock<Box<UsedPartitionCounters>>);
+
 counters! {
-    /// The counters of one partition. They are stored in the partition and dropped with it.
-    pub struct PartitionCounters;
+    /// The content of [`PartitionCounters`].
+    pub struct UsedPartitionCounters;
 
     /// A snapshot of [`PartitionCounters`].
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -286,30 +291,45 @@ fn add(counter: &AtomicU64, amount: u64) {
 }
 
 impl PartitionCounters {
+    #[inline]
+    fn used(&self) -> &UsedPartitionCounters {
+        self.0.get_or_init(Box::default).as_ref()
+    }
+
+    /// Reads all counters.
+    pub fn snapshot(&self) -> PartitionCounts {
+        let used = self.0.get();
+        used.map(|used| used.snapshot()).unwrap_or_default()
+    }
+
     /// Counts an appended batch. A duplicate that was only acknowledged again has zero records and
     /// bytes.
     pub fn produced(&self, records: u64, bytes: u64) {
-        add(&self.produce_requests, 1);
-        add(&self.messages_in, records);
-        add(&self.bytes_in, bytes);
+        let used = self.used();
+        add(&used.produce_requests, 1);
+        add(&used.messages_in, records);
+        add(&used.bytes_in, bytes);
     }
 
     pub fn produce_failed(&self) {
-        add(&self.produce_requests, 1);
-        add(&self.produce_failures, 1);
+        let used = self.used();
+        add(&used.produce_requests, 1);
+        add(&used.produce_failures, 1);
     }
 
     /// Counts a fetch whose response covers `records` offsets, starting at the requested one.
     /// `records` is 0 for a fetch at the end of the log.
     pub fn fetched(&self, records: u64, bytes: u64) {
-        add(&self.fetch_requests, 1);
-        add(&self.messages_out, records);
-        add(&self.bytes_out, bytes);
+        let used = self.used();
+        add(&used.fetch_requests, 1);
+        add(&used.messages_out, records);
+        add(&used.bytes_out, bytes);
     }
 
     pub fn fetch_failed(&self) {
-        add(&self.fetch_requests, 1);
-        add(&self.fetch_failures, 1);
+        let used = self.used();
+        add(&used.fetch_requests, 1);
+        add(&used.fetch_failures, 1);
     }
 }
 

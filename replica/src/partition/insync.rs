@@ -22,6 +22,7 @@ use ottla_controller::command::IsrChange;
 use ottla_controller::record::{BrokerEpoch, DeletedRecords, LogTruncation, PartitionEpoch};
 use ottla_controller::tier::TierState;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
+use ottla_storage::lazy::{Empty, Lazy};
 
 use super::fetch_clock::{FetchClock, FetchTimes, SILENCE};
 use super::state::Position;
@@ -159,9 +160,9 @@ impl FollowerState {
     }
 }
 
-#[derive(Debug)]
-pub(super) struct InSync {
-    assignment: Assignment,
+/// The part of [`InSync`] that a partition with a single replica does not use.
+#[derive(Debug, Default)]
+struct LeaderState {
     /// The ISR that was proposed to the controller and is not yet confirmed.
     proposed: Option<Vec<BrokerId>>,
     /// The pending proposal, if its response was lost and it must be sent again.
@@ -170,12 +171,29 @@ pub(super) struct InSync {
     /// The followers' log start offsets. An offset of 0 is recorded only if followers serve
     /// consumers.
     log_starts: BTreeMap<BrokerId, Offset>,
-    min_isr: usize,
     /// The end positions of the batches above the high watermark.
     ends: VecDeque<Position>,
-    led_since: Option<Instant>,
     /// The time since which this leader has been trying to have the ELR cleared.
     clearing_elr_since: Option<Instant>,
+}
+
+impl Empty for LeaderState {
+    const EMPTY: &'static Self = &LeaderState {
+        proposed: None,
+        unanswered: None,
+        followers: BTreeMap::new(),
+        log_starts: BTreeMap::new(),
+        ends: VecDeque::new(),
+        clearing_elr_since: None,
+    };
+}
+
+#[derive(Debug)]
+pub(super) struct InSync {
+    assignment: Assignment,
+    leader: Lazy<LeaderState>,
+    min_isr: usize,
+    led_since: Option<Instant>,
     /// Whether the controller has kept the ELR for so long that writes no longer wait for it.
     is_elr_overdue: bool,
     /// Whether this leader has accepted a write in this epoch that does not wait for the followers.
@@ -186,14 +204,9 @@ impl InSync {
     pub(super) fn new(assignment: Assignment) -> InSync {
         InSync {
             assignment,
-            proposed: None,
-            unanswered: None,
-            followers: BTreeMap::new(),
-            log_starts: BTreeMap::new(),
+            leader: Lazy::default(),
             min_isr: 1,
-            ends: VecDeque::new(),
             led_since: None,
-            clearing_elr_since: None,
             is_elr_overdue: false,
             has_acknowledged_alone: false,
         }
@@ -213,7 +226,7 @@ impl InSync {
         let is_copying = |(id, known): &(&BrokerId, &FollowerState)| {
             !self.assignment.isr.contains(id) && now < known.moved_at + COPY_HOLD
         };
-        let copying = self.followers.iter().filter(is_copying);
+        let copying = self.leader.followers.iter().filter(is_copying);
         copying.map(|(_, known)| known.end).min()
     }
 
@@ -236,7 +249,8 @@ impl InSync {
     /// the silent or lagging follower.
     pub(super) fn waits_to_shrink(&self) -> bool {
         let isr = &self.assignment.isr;
-        self.proposed
+        self.leader
+            .proposed
             .as_ref()
             .is_some_and(|proposed| isr.iter().any(|id| !proposed.contains(id)))
     }
@@ -251,16 +265,22 @@ impl InSync {
     pub(super) fn assign(&mut self, mut assignment: Assignment, now: Instant) {
         assignment.trust = self.assignment.trust_in(&assignment);
         if assignment.leader_epoch != self.assignment.leader_epoch {
-            self.followers.clear();
+            if let Some(leader) = self.leader.allocated() {
+                leader.followers.clear();
+            }
             self.has_acknowledged_alone = false;
             self.led_since = Some(now);
         }
-        if assignment.partition_epoch != self.assignment.partition_epoch {
-            self.proposed = None;
-            self.unanswered = None;
+        if assignment.partition_epoch != self.assignment.partition_epoch
+            && let Some(leader) = self.leader.allocated()
+        {
+            leader.proposed = None;
+            leader.unanswered = None;
         }
         if assignment.elr.is_empty() || !assignment.is_led_here() {
-            self.clearing_elr_since = None;
+            if let Some(leader) = self.leader.allocated() {
+                leader.clearing_elr_since = None;
+            }
             self.is_elr_overdue = false;
         }
         self.assignment = assignment;
@@ -272,10 +292,10 @@ impl InSync {
         if !self.is_replicated() {
             return;
         }
-        self.ends.push_back(end);
-        if self.ends.len() > ENDS_MAX {
+        self.leader.ends.push_back(end);
+        if self.leader.ends.len() > ENDS_MAX {
             let mut at = 0;
-            self.ends.retain(|_| {
+            self.leader.ends.retain(|_| {
                 at += 1;
                 at % 2 == 0
             });
@@ -284,7 +304,7 @@ impl InSync {
 
     pub(super) fn truncated(&mut self, end: Offset) {
         self.detach_clocks();
-        self.ends.retain(|known| known.offset <= end);
+        self.leader.ends.retain(|known| known.offset <= end);
     }
 
     /// Returns the high watermark that the maximal ISR allows, given the leader's own position
@@ -297,10 +317,10 @@ impl InSync {
             return now;
         }
         let mut least = own.offset;
-        let proposed = self.proposed.iter().flatten();
+        let proposed = self.leader.proposed.iter().flatten();
         for id in self.assignment.isr.iter().chain(proposed) {
             if *id != self.assignment.me {
-                let follower = self.followers.get(id);
+                let follower = self.leader.followers.get(id);
                 least = least.min(follower.map_or(Offset::ZERO, |follower| follower.end));
             }
         }
@@ -308,11 +328,11 @@ impl InSync {
             return now;
         }
         if least == own.offset {
-            self.ends.retain(|end| end.offset > own.offset);
+            self.leader.ends.retain(|end| end.offset > own.offset);
             return own;
         }
         let mut bytes = now.bytes;
-        while let Some(end) = self.ends.pop_front_if(|end| end.offset <= least) {
+        while let Some(end) = self.leader.ends.pop_front_if(|end| end.offset <= least) {
             bytes = bytes.max(end.bytes);
         }
         Position {
@@ -334,7 +354,7 @@ impl InSync {
         if id == self.assignment.me || !self.assignment.replicas.contains(&id) {
             return;
         }
-        let known = self.followers.get_mut(&id);
+        let known = self.leader.followers.get_mut(&id);
         let Some(known) = known.filter(|known| known.epoch == epoch) else {
             let behind_since = self.led_since.filter(|_| end < log_end);
             let first = FollowerState {
@@ -347,7 +367,7 @@ impl InSync {
                 leader_end_at_fetch: log_end,
                 leader_end_seen_at: now,
             };
-            self.followers.insert(id, first);
+            self.leader.followers.insert(id, first);
             return;
         };
         if end != known.end {
@@ -378,12 +398,12 @@ impl InSync {
 
     /// Returns the offset with which the follower is credited.
     pub(super) fn end_of(&self, follower: BrokerId) -> Option<Offset> {
-        self.followers.get(&follower).map(|known| known.end)
+        self.leader.followers.get(&follower).map(|known| known.end)
     }
 
     /// Returns the clock of the session whose requests count as the follower's fetches.
     pub(super) fn clock_of(&self, follower: BrokerId) -> Option<&Arc<FetchClock>> {
-        self.followers.get(&follower)?.clock.as_ref()
+        self.leader.followers.get(&follower)?.clock.as_ref()
     }
 
     /// Starts to use the clock of a follower's session. Returns false unless the follower is in the
@@ -394,7 +414,7 @@ impl InSync {
         clock: &Arc<FetchClock>,
         log_end: Offset,
     ) -> bool {
-        let Some(known) = self.followers.get_mut(&follower.id) else {
+        let Some(known) = self.leader.followers.get_mut(&follower.id) else {
             return false;
         };
         // A new session does not know of the silence that came before it.
@@ -412,7 +432,7 @@ impl InSync {
 
     /// Stops using this clock for the follower. Another session's clock stays.
     pub(super) fn detach_clock(&mut self, follower: BrokerId, clock: &Arc<FetchClock>) {
-        if let Some(known) = self.followers.get_mut(&follower)
+        if let Some(known) = self.leader.followers.get_mut(&follower)
             && known
                 .clock
                 .as_ref()
@@ -424,8 +444,10 @@ impl InSync {
 
     /// Stops using all clocks, because the log end offset has changed.
     fn detach_clocks(&mut self) {
-        for known in self.followers.values_mut() {
-            known.detach_clock();
+        if let Some(leader) = self.leader.allocated() {
+            for known in leader.followers.values_mut() {
+                known.detach_clock();
+            }
         }
     }
 
@@ -434,8 +456,8 @@ impl InSync {
     pub(super) fn needs_check(&self) -> bool {
         let is_idle = |id: &BrokerId| self.clock_of(*id).is_some_and(|clock| !clock.is_silent());
         let may_clear_elr = !self.assignment.elr.is_empty() && self.has_min_isr();
-        self.proposed.is_some()
-            || self.unanswered.is_some()
+        self.leader.proposed.is_some()
+            || self.leader.unanswered.is_some()
             || (self.assignment.is_led_here()
                 && (may_clear_elr || !self.in_sync_followers().all(is_idle)))
     }
@@ -449,8 +471,8 @@ impl InSync {
         began: Offset,
     ) -> bool {
         let assignment = &self.assignment;
-        let follower = self.followers.get(&id);
-        self.proposed.is_none()
+        let follower = self.leader.followers.get(&id);
+        self.leader.proposed.is_none()
             && assignment.replicas.contains(&id)
             && !assignment.isr.contains(&id)
             && follower.is_some_and(|known| known.end >= high_watermark.max(began))
@@ -468,11 +490,12 @@ impl InSync {
         now: Instant,
     ) -> Option<IsrChange> {
         if self.assignment.is_led_here() && !self.assignment.elr.is_empty() && self.has_min_isr() {
-            let since = *self.clearing_elr_since.get_or_insert(now);
+            let since = *self.leader.clearing_elr_since.get_or_insert(now);
             self.is_elr_overdue = now >= since + lag_limits.silent;
         }
-        if self.proposed.is_some() || !self.assignment.is_led_here() || !self.is_replicated() {
-            return self.unanswered.take();
+        if self.leader.proposed.is_some() || !self.assignment.is_led_here() || !self.is_replicated()
+        {
+            return self.leader.allocated()?.unanswered.take();
         }
         let Assignment {
             me, isr, replicas, ..
@@ -494,7 +517,7 @@ impl InSync {
                     && now.saturating_duration_since(known.times().fetched_at) < lag_limits.silent
             };
             self.can_expand_isr(*id, high_watermark, began)
-                && self.followers.get(id).is_some_and(is_fetching)
+                && self.leader.followers.get(id).is_some_and(is_fetching)
         };
         let replicas = self.assignment.replicas.iter().copied();
         let isr: Vec<BrokerId> = replicas
@@ -509,7 +532,7 @@ impl InSync {
         }
         // For members that have not fetched yet, use the broker epoch of their registration.
         let epoch = |id: &BrokerId| {
-            let fetches = self.followers.get(id).map(|known| known.epoch);
+            let fetches = self.leader.followers.get(id).map(|known| known.epoch);
             fetches.or_else(|| registrations.get(id).copied())
         };
         let named: Option<Vec<_>> = isr.iter().map(|id| Some((*id, epoch(id)?))).collect();
@@ -520,13 +543,13 @@ impl InSync {
             partition_epoch: self.assignment.partition_epoch,
             isr: named?,
         };
-        self.proposed = Some(isr);
+        self.leader.proposed = Some(isr);
         Some(change)
     }
 
     fn is_in_sync(&self, id: BrokerId, lag_limits: LagLimits, now: Instant) -> bool {
         let since = |at: Instant| now.saturating_duration_since(at);
-        match self.followers.get(&id) {
+        match self.leader.followers.get(&id) {
             _ if id == self.assignment.me => true,
             Some(known) => {
                 since(known.times().fetched_at) < lag_limits.silent
@@ -550,7 +573,7 @@ impl InSync {
     /// every late copy of a rejected expansion.
     pub(super) fn refused(&mut self, partition_epoch: PartitionEpoch) {
         if self.assignment.partition_epoch == partition_epoch {
-            self.proposed = None;
+            self.leader.proposed = None;
         }
     }
 
@@ -559,7 +582,7 @@ impl InSync {
     pub(super) fn unanswered(&mut self, change: &IsrChange) {
         let adds = |(id, _): &(BrokerId, BrokerEpoch)| !self.assignment.isr.contains(id);
         match self.assignment.partition_epoch == change.partition_epoch {
-            true if change.isr.iter().any(adds) => self.unanswered = Some(change.clone()),
+            true if change.isr.iter().any(adds) => self.leader.unanswered = Some(change.clone()),
             _ => self.refused(change.partition_epoch),
         }
     }
@@ -574,7 +597,7 @@ impl InSync {
             .isr
             .iter()
             .filter(|id| **id != self.assignment.me);
-        others.all(|id| self.followers.get(id).is_some_and(has_fetched))
+        others.all(|id| self.leader.followers.get(id).is_some_and(has_fetched))
     }
 
     /// Whether an in-sync follower has stopped fetching from this leader.
@@ -589,7 +612,7 @@ impl InSync {
 
     pub(super) fn note_log_start(&mut self, follower: BrokerId, start: Offset) {
         if self.assignment.replicas.contains(&follower) {
-            self.log_starts.insert(follower, start);
+            self.leader.log_starts.insert(follower, start);
         }
     }
 
@@ -599,19 +622,19 @@ impl InSync {
             .assignment
             .isr
             .iter()
-            .chain(self.proposed.iter().flatten());
+            .chain(self.leader.proposed.iter().flatten());
         members.filter(|id| **id != self.assignment.me)
     }
 
     /// Whether all in-sync followers have fetched in this leader epoch without a divergence.
     pub(super) fn is_log_accepted(&self) -> bool {
         self.in_sync_followers()
-            .all(|id| self.followers.contains_key(id))
+            .all(|id| self.leader.followers.contains_key(id))
     }
 
     /// Whether the logs of all in-sync followers start at or after `offset`.
     pub(super) fn do_followers_start_at(&self, offset: Offset) -> bool {
-        let start = |id| self.log_starts.get(id).copied().unwrap_or_default();
+        let start = |id| self.leader.log_starts.get(id).copied().unwrap_or_default();
         self.in_sync_followers().all(|id| start(id) >= offset)
     }
 
@@ -629,8 +652,8 @@ impl InSync {
             .iter()
             .filter(|id| candidates.contains(id));
         let suitable = in_sync.filter_map(|id| {
-            let known = self.followers.get(id)?;
-            let has_offset = (*self.log_starts.get(id)?..=known.end).contains(&offset);
+            let known = self.leader.followers.get(id)?;
+            let has_offset = (*self.leader.log_starts.get(id)?..=known.end).contains(&offset);
             let is_fetching = now < known.times().fetched_at + 4 * SILENCE;
             (has_offset && is_fetching).then_some((known.end, known.caught_up_at(), *id))
         });
@@ -642,7 +665,7 @@ impl InSync {
         let others = self.assignment.replicas.iter().copied();
         let others = others.filter(|id| *id != self.assignment.me);
         let lag = |replica: BrokerId| {
-            let since = match self.followers.get(&replica) {
+            let since = match self.leader.followers.get(&replica) {
                 Some(known) if known.end >= log_end => now,
                 Some(known) => known.caught_up_at(),
                 None => self.led_since.unwrap_or(now),

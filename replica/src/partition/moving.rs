@@ -59,12 +59,12 @@ impl Partition {
             if Arc::ptr_eq(inner.dir_assignment.dir(), dir) {
                 return Ok(None);
             }
-            inner.moving = Some(Moving {
+            inner.moving = Some(Box::new(Moving {
                 to: dir.dir_assignment(),
                 number,
                 log_end_offset: Offset::ZERO,
                 size_bytes: 0,
-            });
+            }));
             self.bound_for.store(Some(Arc::clone(dir)));
             Ok(Some(number))
         })
@@ -74,7 +74,7 @@ impl Partition {
     pub fn destination(&self, number: u64) -> Option<Arc<LogDir>> {
         self.with(|inner, _| {
             inner.log().ok()?;
-            let moving = inner.moving.as_ref();
+            let moving = inner.moving.as_deref();
             let moving = moving.filter(|moving| moving.number == number)?;
             Some(Arc::clone(moving.to.dir()))
         })
@@ -93,7 +93,7 @@ impl Partition {
         }
         let sampled = self.with_lock_timeout(|inner, _| {
             let here = |moving: &&Moving| Arc::ptr_eq(moving.to.dir(), dir);
-            let Some(moving) = inner.moving.as_ref().filter(here) else {
+            let Some(moving) = inner.moving.as_deref().filter(here) else {
                 return Ok(None);
             };
             let end = inner.log()?.log_end_offset();

@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 
 use ottla_protocol::batch::BatchHeader;
 use ottla_protocol::types::Offset;
+use ottla_storage::lazy::Lazy;
 use ottla_storage::log::{AppendError, Origin, ProducerError};
 
 use super::{Inner, Partition, PartitionError};
@@ -77,7 +78,7 @@ impl Partition {
 
 #[derive(Default)]
 pub(super) struct Refused {
-    firsts: Mutex<BTreeMap<i64, BatchHeader>>,
+    firsts: Mutex<Lazy<BTreeMap<i64, BatchHeader>>>,
     any: AtomicBool,
 }
 
@@ -105,7 +106,7 @@ impl Refused {
         }
         let mut firsts = self.firsts.lock();
         self.any.store(false, Ordering::Release);
-        std::mem::take(&mut *firsts)
+        std::mem::take(&mut **firsts)
     }
 }
 

@@ -465,7 +465,9 @@ impl Partition {
         } else if inner.state.insync.is_replicated() {
             self.follower_fetches.lock().mark_sessions();
         }
-        while let Some((_, wait)) = inner.produces.pop_front_if(|(at, _)| *at <= high_watermark) {
+        while let Some(waits) = inner.produces.allocated()
+            && let Some((_, wait)) = waits.pop_front_if(|(at, _)| *at <= high_watermark)
+        {
             effects.produces.push(wait);
         }
     }
@@ -782,7 +784,9 @@ impl Inner {
     /// Wakes the produce requests whose records are now flushed.
     pub(super) fn wake_slowed(&mut self, effects: &mut Effects) {
         let flushed = self.state.flushed_to();
-        while let Some((_, wait)) = self.slowed.pop_front_if(|(at, _)| *at <= flushed) {
+        while let Some(waits) = self.slowed.allocated()
+            && let Some((_, wait)) = waits.pop_front_if(|(at, _)| *at <= flushed)
+        {
             effects.produces.push(wait);
         }
     }

@@ -61,6 +61,14 @@ pub(crate) struct Buffer {
 }
 
 impl Buffer {
+    pub(crate) const fn new() -> Buffer {
+        Buffer {
+            bytes: Vec::new(),
+            charged_bytes: 0,
+            budget: None,
+        }
+    }
+
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.bytes
     }

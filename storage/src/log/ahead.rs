@@ -16,6 +16,7 @@ use ottla_protocol::batch::{BatchHeader, RecordBatch, TimestampType};
 use super::append::{AppendAt, Origin, Plan};
 use super::error::LogError;
 use super::{Log, validate};
+use crate::lazy::Lazy;
 
 /// The maximum number of bytes that one batch adds to the offset index or the time index.
 const ENTRY_BYTES_MAX: usize = 12;
@@ -24,7 +25,7 @@ const ENTRY_BYTES_MAX: usize = 12;
 /// appended.
 #[derive(Debug, Default)]
 pub(super) struct Ahead {
-    headers: VecDeque<BatchHeader>,
+    headers: Lazy<VecDeque<BatchHeader>>,
 }
 
 impl Ahead {
@@ -54,7 +55,7 @@ impl Log {
             batch.stamp(offset, epoch);
         }
         if written.is_ok() {
-            self.ahead.headers = predicted;
+            *self.ahead.headers = predicted;
         }
     }
 

@@ -34,6 +34,7 @@ use crate::disk::{
 use crate::journal::{Append, LogState};
 use crate::layout::SegmentFile;
 use crate::sync::Mutex;
+use crate::lazy::Empty;
 
 mod files;
 #[cfg(test)]
@@ -81,6 +82,13 @@ pub(super) struct Begun {
     /// The snapshots of unfinished checkpoints. Their files may exist although the log does not
     /// list them, and a truncation must remove them too.
     snapshots: Vec<Offset>,
+}
+
+impl Empty for Begun {
+    const EMPTY: &'static Self = &Begun {
+        count: 0,
+        snapshots: Vec::new(),
+    };
 }
 
 impl FlushWork {
@@ -178,7 +186,7 @@ impl Log {
             checkpoint: None,
             zeros: self.zeros.mark(),
             end: self.files_end(),
-            state: self.journal.as_ref().map(|link| Arc::clone(&link.state)),
+            state: self.journal.as_ref().map(|link| Arc::clone(link.state())),
             append: None,
             is_journaled: false,
             permit: None,
@@ -449,7 +457,7 @@ impl Log {
         let _ = self.timeline().sync();
         self.run_now(self.checkpoint_work(true))?;
         if let Some(link) = &self.journal {
-            link.state.is_closed.store(true, Ordering::Release);
+            link.state().is_closed.store(true, Ordering::Release);
         }
         Ok(())
     }

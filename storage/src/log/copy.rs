@@ -99,16 +99,16 @@ impl Log {
         self.timeline()
             .note_compaction(past.compaction(), past.purged_below())?;
         self.epochs = original.epochs.clone();
-        self.deleted_epochs = original.deleted_epochs.clone();
+        *self.deleted_epochs = original.deleted_epochs.clone();
         self.epochs_version += 1;
-        self.producers = original.producers.clone();
+        *self.producers = original.producers.clone();
         if !(self.idle_producers.is_empty() && original.idle_producers.is_empty()) {
             // The copy has moved different producers to files, and its snapshots depend on those
             // files.
             self.remove_snapshots_above(Offset(-1))?;
             let from = (&*original.disk, &*original.dir);
             let to = (&*self.disk, &*self.dir);
-            self.idle_producers = original.idle_producers.copy(from, to).at_path(&self.dir)?;
+            *self.idle_producers = original.idle_producers.copy(from, to).at_path(&self.dir)?;
             self.checkpointed = self.checkpointed.min(self.segments_start());
         }
         // Discard a snapshot built from the batches alone, which has less information.

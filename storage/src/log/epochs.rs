@@ -7,11 +7,18 @@
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use crate::checkpoint::EpochEntry;
+use crate::lazy::Empty;
 
 /// A log's leader epochs and their start offsets, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EpochHistory {
     entries: Vec<EpochEntry>,
+}
+
+impl Empty for EpochHistory {
+    const EMPTY: &'static Self = &EpochHistory {
+        entries: Vec::new(),
+    };
 }
 
 impl EpochHistory {

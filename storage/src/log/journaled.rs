@@ -6,7 +6,7 @@
 //! or if it must make more durable (an earlier segment, a truncation, a renamed folder).
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::sync::atomic::Ordering;
 
 use ottla_protocol::types::Offset;
@@ -24,19 +24,34 @@ pub(super) use buffered::Buffered;
 pub(super) type FilePosition = (Offset, u32);
 
 /// A log's handle to the journal.
-#[derive(Clone)]
 pub(super) struct JournalLink {
     journal: Arc<Journal>,
-    pub(super) state: Arc<LogState>,
+    /// Allocated by its first use, which a log without records never has.
+    state: OnceLock<Arc<LogState>>,
     /// Held from a journaled flush until the next sync of the log's own files.
     pub(super) permit: Option<UnsyncedPermit>,
 }
 
+/// A clone shares the state, so it allocates the state first.
+impl Clone for JournalLink {
+    fn clone(&self) -> JournalLink {
+        JournalLink {
+            journal: Arc::clone(&self.journal),
+            state: OnceLock::from(Arc::clone(self.state())),
+            permit: self.permit.clone(),
+        }
+    }
+}
+
 impl JournalLink {
+    pub(super) fn state(&self) -> &Arc<LogState> {
+        self.state.get_or_init(Arc::default)
+    }
+
     /// Releases the segments below `below`, which must be synced or about to be deleted. Blocks on
     /// disk I/O.
     pub(super) fn release(&self, folder: &str, below: Offset) -> io::Result<()> {
-        self.state.releases.fetch_add(1, Ordering::AcqRel);
+        self.state().releases.fetch_add(1, Ordering::AcqRel);
         self.journal.release(folder, below)
     }
 }
@@ -45,7 +60,7 @@ impl JournalLink {
 impl Drop for Log {
     fn drop(&mut self) {
         if let Some(link) = &self.journal {
-            link.state.releases.fetch_add(1, Ordering::AcqRel);
+            link.state().releases.fetch_add(1, Ordering::AcqRel);
         }
     }
 }
@@ -55,10 +70,9 @@ impl Log {
     pub fn use_journal(&mut self, journal: Arc<Journal>) {
         self.durable = self.files_end();
         self.drop_buffered();
-        let state = Arc::default();
         self.journal = Some(JournalLink {
             journal,
-            state,
+            state: OnceLock::new(),
             permit: None,
         });
     }
@@ -92,7 +106,10 @@ impl Log {
     /// Drops the batches in memory, because they may no longer be those of the segment.
     pub(super) fn drop_buffered(&mut self) {
         let end = self.files_end();
-        *self.buffered.get_mut() = Buffered::at(end);
+        let buffered = self.buffered.get_mut();
+        if buffered.is_allocated() || end != (Offset::ZERO, 0) {
+            **buffered = Buffered::at(end);
+        }
     }
 
     /// Records that all data before `end` is synced or in the journal.
@@ -129,8 +146,8 @@ impl Log {
             position: from,
             batches: self.buffered.lock().take(),
             has_new_names: self.directory.changes > self.directory.synced,
-            log: Arc::clone(&link.state),
-            releases: link.state.releases.load(Ordering::Acquire),
+            log: Arc::clone(link.state()),
+            releases: link.state().releases.load(Ordering::Acquire),
         };
         let mut work = self.begin_flush();
         work.permit = Some(permit);
@@ -145,7 +162,7 @@ impl Log {
             return Ok(());
         };
         // Invalidate pending appends first, so that none enters the journal after the check below.
-        link.state.releases.fetch_add(1, Ordering::AcqRel);
+        link.state().releases.fetch_add(1, Ordering::AcqRel);
         if !link.journal.covers(&self.dir) {
             return Ok(());
         }

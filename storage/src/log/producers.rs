@@ -26,6 +26,7 @@ use thiserror::Error;
 use super::append::Origin;
 use super::control::EndTransaction;
 use super::index::AbortedTransaction;
+use crate::lazy::Empty;
 
 pub(crate) mod idle;
 pub(crate) mod snapshot;
@@ -182,6 +183,14 @@ pub struct Producers {
     /// Completed transactions whose marker is not below the high watermark yet: the marker's offset
     /// by first offset.
     unreplicated: BTreeMap<Offset, Offset>,
+}
+
+impl Empty for Producers {
+    const EMPTY: &'static Self = &Producers {
+        entries: BTreeMap::new(),
+        ongoing: BTreeMap::new(),
+        unreplicated: BTreeMap::new(),
+    };
 }
 
 impl Producers {

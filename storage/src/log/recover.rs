@@ -230,7 +230,7 @@ impl Log {
             _ => self.newest_snapshot(at_most, &mut walk.report)?,
         };
         if let Some((offset, producers)) = newest {
-            self.producers = producers;
+            *self.producers = producers;
             walk.producers_from = offset;
         }
         Ok(walk)
@@ -538,7 +538,7 @@ impl Log {
         let newest = self.snapshots.range(..=walk.trusted).next_back();
         let has_newer = !self.damaged && newest.is_some_and(|at| *at > walk.producers_from);
         if walk.producers_from > self.log_end_offset || has_newer {
-            self.producers = self.producers_at(self.log_end_offset)?;
+            *self.producers = self.producers_at(self.log_end_offset)?;
         }
         let start = match self.config.has_tier {
             true => open.log_start_offset,
@@ -585,7 +585,7 @@ impl Log {
             // Segments are deleted after the log's own checkpoint, which the directory's recovery
             // point may not show yet. Its snapshot proves that the file has their epochs.
             let is_covered = self.snapshots.last().is_some_and(|at| *at >= start);
-            self.deleted_epochs = saved.filter(|_| is_covered).unwrap_or_default();
+            *self.deleted_epochs = saved.filter(|_| is_covered).unwrap_or_default();
             self.deleted_epochs.truncate_from_end(start);
             changed |= has_earlier;
         }
@@ -606,7 +606,7 @@ impl Log {
             self.idle_producers = idle;
             self.pending_snapshots
                 .push((start, snapshot::encode(&producers)));
-            self.producers = producers;
+            *self.producers = producers;
         }
         Ok(())
     }

@@ -17,6 +17,7 @@ use super::error::{Fault, LogError};
 use super::scan::{Scan, ScanError, WALK_BYTES};
 use super::segment::Segment;
 use crate::disk::DiskFile;
+use crate::lazy::Lazy;
 
 /// Page cache residency is checked, and pages are evicted, in steps of this size.
 const STEP_BYTES: u64 = 1 << 20;
@@ -96,7 +97,7 @@ impl Log {
 
     /// Forgets the known corrupt ranges, after files were replaced or truncated.
     pub(super) fn forget_damaged(&mut self) {
-        self.holes = Vec::new();
+        self.holes = Lazy::default();
     }
 }
 

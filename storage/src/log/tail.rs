@@ -18,6 +18,7 @@ use bytes::{Bytes, BytesMut};
 use ottla_protocol::batch::RecordBatch;
 use ottla_protocol::types::Offset;
 
+use crate::lazy::Lazy;
 use crate::sync::{AtomicU64, AtomicUsize};
 
 /// The cache is dropped once this many bytes have been appended since the last read near the log
@@ -87,7 +88,7 @@ struct TailBatch {
 #[derive(Debug)]
 pub(crate) struct Tail {
     budget: Arc<TailBudget>,
-    batches: VecDeque<TailBatch>,
+    batches: Lazy<VecDeque<TailBatch>>,
     bytes: usize,
     appended_bytes: u64,
     /// Batches are cached until `appended_bytes` reaches this value.
@@ -105,7 +106,7 @@ impl Tail {
     pub(crate) fn new(budget: Arc<TailBudget>) -> Tail {
         Tail {
             budget,
-            batches: VecDeque::new(),
+            batches: Lazy::default(),
             bytes: 0,
             appended_bytes: 0,
             wanted_until: AtomicU64::new(0),
@@ -160,7 +161,7 @@ impl Tail {
         if self.bytes > 0 {
             self.budget.release(std::mem::take(&mut self.bytes));
         }
-        self.batches = VecDeque::new();
+        self.batches = Lazy::default();
     }
 
     /// Returns whole batches, from the one that contains `from` up to `upper`. Returns `None` if

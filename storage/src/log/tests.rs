@@ -444,7 +444,35 @@ fn segments_roll_by_age_of_their_records_or_else_of_the_clock() {
 #[test]
 fn an_idle_log_is_small() {
     let bytes = size_of::<Log>();
-    assert!(bytes <= 1_024, "{bytes}");
+    assert!(bytes <= 528, "{bytes}");
+}
+
+#[test]
+fn maintenance_allocates_no_part_of_a_log_without_records() {
+    let disk = MemoryDisk::new();
+    let mut log = log(&disk, LogConfig::default());
+    let allocated = |log: &Log| {
+        [
+            log.producers.is_allocated(),
+            log.idle_producers.is_allocated(),
+            log.zeros.is_allocated(),
+            log.deleted_epochs.is_allocated(),
+            log.snapshots.is_allocated(),
+            log.pending_snapshots.is_allocated(),
+            log.holes.is_allocated(),
+            log.buffered.lock().is_allocated(),
+            log.begun.lock().is_allocated(),
+        ]
+    };
+    log.assign_leader_epoch(LeaderEpoch(0));
+    log.drop_buffered();
+    log.high_watermark_advanced(Offset::ZERO);
+    log.note_saved_start(Offset::ZERO);
+    log.expire_producers(1_000);
+    log.release_caches();
+    assert_eq!(allocated(&log), [false; 9]);
+    log.append(batch(1, 1_000, 1), &client(1_000)).unwrap();
+    assert!(allocated(&log).contains(&true));
 }
 
 /// Logs written by earlier versions contain the clients' uncorrected maximum timestamps.

@@ -192,9 +192,9 @@ impl Log {
             log.epochs = boundary.epochs;
             log.epochs.truncate_from_end(offset);
             log.epochs.truncate_from_start(log.log_start_offset());
-            log.deleted_epochs = deleted_epochs;
+            *log.deleted_epochs = deleted_epochs;
             let epochs = log.epochs.preceded_by(&log.deleted_epochs);
-            log.producers = snapshot::decode(&boundary.producers, offset).unwrap_or_default();
+            *log.producers = snapshot::decode(&boundary.producers, offset).unwrap_or_default();
             // Recovery accepts a first segment above the checkpointed start because of this
             // snapshot, so the snapshot is written before the segment is created.
             let files = [

@@ -119,7 +119,7 @@ impl Log {
     /// Moves the epochs of the records below `start` to the deleted ones. Returns true if there
     /// were any.
     pub(super) fn delete_epochs_below(&mut self, start: Offset) -> bool {
-        self.deleted_epochs = self.epochs.preceded_by(&self.deleted_epochs);
+        *self.deleted_epochs = self.epochs.preceded_by(&self.deleted_epochs);
         self.deleted_epochs.truncate_from_end(start);
         self.epochs.truncate_from_start(start)
     }
@@ -128,7 +128,9 @@ impl Log {
     /// checkpointed. That of the record before it stays.
     pub fn note_saved_start(&mut self, saved: Offset) {
         let start = saved.min(self.log_start_offset());
-        self.deleted_epochs.truncate_from_start(Offset(start.0 - 1));
+        if let Some(deleted) = self.deleted_epochs.allocated() {
+            deleted.truncate_from_start(Offset(start.0 - 1));
+        }
     }
 
     /// Returns the leader epoch of the record before the log start offset, if this replica has had
@@ -228,7 +230,7 @@ impl Log {
         self.log_end_offset = end;
         self.truncate_index(at, cut.position)?;
         self.forget_above(end);
-        let before = std::mem::replace(&mut self.producers, cut.producers);
+        let before = std::mem::replace(&mut *self.producers, cut.producers);
         self.producers.keep_from(&before, end);
         Ok(())
     }

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use ottla_protocol::batch::BatchHeader;
 
 use super::producers::{ProducerError, Producers};
+use crate::lazy::Lazy;
 
 /// The maximum number of producers tracked. A failing disk rejects the writes of all producers.
 const PRODUCERS_MAX: usize = 10_000;
@@ -19,7 +20,7 @@ const PRODUCERS_MAX: usize = 10_000;
 /// The epoch and sequence of each producer's unwritten first batch, by producer id.
 #[derive(Debug, Default)]
 pub(super) struct UnwrittenFirsts {
-    first: BTreeMap<i64, (i16, i32)>,
+    first: Lazy<BTreeMap<i64, (i16, i32)>>,
 }
 
 impl UnwrittenFirsts {
@@ -65,7 +66,7 @@ impl UnwrittenFirsts {
     }
 
     pub(super) fn clear(&mut self) {
-        self.first.clear();
+        self.first = Lazy::default();
     }
 
     /// Records that a batch was written.

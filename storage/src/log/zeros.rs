@@ -36,6 +36,7 @@ use super::error::LogError;
 use super::segment::InSegment;
 use super::{Log, LogConfig};
 use crate::disk::DiskFile;
+use crate::lazy::Empty;
 
 /// The default [`LogConfig::zeros_from_bytes`], which keeps small partitions small.
 pub const ZEROS_FROM_BYTES: u32 = 64 << 10;
@@ -68,6 +69,17 @@ pub(super) struct Zeros {
 pub(super) struct ZerosMark {
     appended_bytes: u64,
     trims_made: u64,
+}
+
+impl Empty for Zeros {
+    const EMPTY: &'static Self = &Zeros {
+        appended_bytes: 0,
+        synced_bytes: 0,
+        bytes_per_sync: 0,
+        trims: Vec::new(),
+        trims_made: 0,
+        barred: None,
+    };
 }
 
 impl Zeros {

@@ -6,13 +6,23 @@
 
 use std::sync::Arc;
 
+use ottla_protocol::types::Offset;
+
 use super::FilePosition;
 use crate::journal::{Buffer, BufferBudget, FlushTiming};
+use crate::lazy::Empty;
 
 #[derive(Default)]
 pub(in crate::log) struct Buffered {
     start: FilePosition,
     buffer: Buffer,
+}
+
+impl Empty for Buffered {
+    const EMPTY: &'static Self = &Buffered {
+        start: (Offset::ZERO, 0),
+        buffer: Buffer::new(),
+    };
 }
 
 impl Buffered {

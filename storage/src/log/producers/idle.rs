@@ -22,6 +22,7 @@ use ottla_protocol::types::{Offset, ProducerId};
 
 use super::{ProducerEntry, Producers, UNKNOWN_TIME, snapshot};
 use crate::disk::{Disk, DiskFile, read_exact_at, remove_if_exists, write_file_atomically};
+use crate::lazy::Empty;
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
@@ -65,6 +66,13 @@ pub(crate) struct IdleProducers {
     files: BTreeMap<Offset, IdleFile>,
     /// Producers whose last write is at or before this time have expired.
     expired_ms: Option<i64>,
+}
+
+impl Empty for IdleProducers {
+    const EMPTY: &'static Self = &IdleProducers {
+        files: BTreeMap::new(),
+        expired_ms: None,
+    };
 }
 
 impl IdleProducers {
