@@ -255,19 +255,25 @@ fn concerns_groups(delta: &MetadataDelta) -> bool {
 
 /// Converts a partition's metadata into this broker's view of the assignment.
 pub fn assignment(me: BrokerId, partition: &PartitionImage) -> Assignment {
+    let replicas: Arc<[BrokerId]> = Arc::from(partition.replicas.as_slice());
+    let isr = if partition.isr == partition.replicas {
+        Arc::clone(&replicas)
+    } else {
+        Arc::from(partition.isr.as_slice())
+    };
     Assignment {
         me,
         leader: partition.leader,
         leader_epoch: partition.leader_epoch,
         partition_epoch: partition.partition_epoch,
-        replicas: partition.replicas.clone(),
+        replicas,
         uncounted: partition.replicas.len() - partition.min_isr_cap(),
-        isr: partition.isr.clone(),
+        isr,
         elr: partition.elr.clone(),
         trust: Trust::Proven,
         tier: partition.tier.clone(),
         deleted_records: partition.deleted_records,
-        truncation: partition.truncation,
+        truncation: partition.truncation.map(Box::new),
     }
 }
 
@@ -355,7 +361,7 @@ fn apply_role(
     now: Instant,
 ) {
     let role = assignment(applier.node_id, assigned);
-    if let Some(truncation) = role.truncation
+    if let Some(truncation) = assigned.truncation
         && partition.awaits_truncation(truncation)
     {
         let truncate = || partition.assign(role.clone(), now);

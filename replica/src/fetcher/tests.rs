@@ -50,7 +50,7 @@ fn follow(test: &TestReplicas, index: i32, epoch: LeaderEpoch) -> Arc<Partition>
     role.leader = LEADER;
     role.leader_epoch = epoch;
     role.partition_epoch.0 += 1;
-    role.replicas.push(LEADER);
+    role.replicas = role.replicas.iter().copied().chain([LEADER]).collect();
     partition.assign(role, test.now);
     replicas.following.set(&partition, Some(LEADER));
     partition

@@ -214,11 +214,11 @@ fn a_flush_from_before_a_truncation_makes_no_later_record_durable() {
         let running = start_all(&test);
         let leader_epoch = LeaderEpoch(5);
         let mut truncating = Assignment::alone(BrokerId(1), leader_epoch);
-        truncating.truncation = Some(LogTruncation {
+        truncating.truncation = Some(Box::new(LogTruncation {
             leader_epoch,
             offset: Offset(1),
             tier_version: None,
-        });
+        }));
         let partition = test.partition("t", 0);
         partition.assign(truncating, test.now);
         assert_eq!(partition.marks().unwrap().log_end_offset, Offset(1));

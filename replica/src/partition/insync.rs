@@ -37,11 +37,12 @@ pub struct Assignment {
     pub leader: BrokerId,
     pub leader_epoch: LeaderEpoch,
     pub partition_epoch: PartitionEpoch,
-    pub replicas: Vec<BrokerId>,
+    pub replicas: Arc<[BrokerId]>,
     /// How many of `replicas` do not count when `min.insync.replicas` is capped at their number,
     /// because a move is adding them.
     pub uncounted: usize,
-    pub isr: Vec<BrokerId>,
+    /// It shares the allocation of `replicas` if the lists are equal.
+    pub isr: Arc<[BrokerId]>,
     /// The eligible leader replicas, which have all committed records. While there are any, the
     /// high watermark does not advance.
     pub elr: Vec<BrokerId>,
@@ -55,7 +56,7 @@ pub struct Assignment {
     /// records whose deletion it has missed.
     pub deleted_records: Option<DeletedRecords>,
     /// What a failback has removed from the end of the log.
-    pub truncation: Option<LogTruncation>,
+    pub truncation: Option<Box<LogTruncation>>,
 }
 
 impl Assignment {

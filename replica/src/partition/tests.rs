@@ -29,8 +29,8 @@ impl Assignment {
             leader: me,
             leader_epoch,
             partition_epoch: PartitionEpoch(0),
-            replicas: vec![me],
-            isr: vec![me],
+            replicas: [me].into(),
+            isr: [me].into(),
             elr: Vec::new(),
             trust: Trust::Proven,
             uncounted: 0,
@@ -284,7 +284,7 @@ fn a_second_batch_does_not_overtake_a_first_that_met_a_follower_or_too_few_repli
     let role = |leader, epoch, isr: &[i32]| Assignment {
         leader: BrokerId(leader),
         partition_epoch: PartitionEpoch(epoch),
-        replicas: vec![BrokerId(1), BrokerId(2)],
+        replicas: [BrokerId(1), BrokerId(2)].into(),
         isr: isr.iter().copied().map(BrokerId).collect(),
         ..Assignment::alone(BrokerId(1), LeaderEpoch(epoch))
     };

@@ -39,7 +39,7 @@ impl Partition {
 
     /// Returns the last truncation of a failback.
     pub fn truncation(&self) -> Result<Option<LogTruncation>, PartitionError> {
-        self.with_lock_timeout(|inner, _| Ok(inner.state.insync.assignment().truncation))
+        self.with_lock_timeout(|inner, _| Ok(inner.truncation()))
     }
 
     /// Blocks on the disk if the truncation is due. A log that cannot be truncated goes offline
@@ -50,7 +50,7 @@ impl Partition {
         previous_epoch: Option<LeaderEpoch>,
         effects: &mut Effects,
     ) {
-        let truncation = inner.state.insync.assignment().truncation;
+        let truncation = inner.truncation();
         let (Some(truncation), Ok(log)) = (truncation, inner.log()) else {
             return;
         };
@@ -88,9 +88,18 @@ impl Inner {
         Ok(())
     }
 
+    fn truncation(&self) -> Option<LogTruncation> {
+        self.state
+            .insync
+            .assignment()
+            .truncation
+            .as_deref()
+            .copied()
+    }
+
     /// Returns the offset at which the leader must still truncate the tier.
     pub(super) fn pending_tier_truncation(&self) -> Option<Offset> {
-        let truncation = self.state.insync.assignment().truncation?;
+        let truncation = self.truncation()?;
         let is_pending = truncation.is_pending_in(self.tier.as_deref()?);
         is_pending.then_some(truncation.offset)
     }

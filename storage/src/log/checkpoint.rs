@@ -33,8 +33,8 @@ use crate::disk::{
 };
 use crate::journal::{Append, LogState};
 use crate::layout::SegmentFile;
-use crate::sync::Mutex;
 use crate::lazy::Empty;
+use crate::sync::Mutex;
 
 mod files;
 #[cfg(test)]

@@ -6,8 +6,8 @@
 //! or if it must make more durable (an earlier segment, a truncation, a renamed folder).
 
 use std::io;
-use std::sync::{Arc, OnceLock};
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 
 use ottla_protocol::types::Offset;
 

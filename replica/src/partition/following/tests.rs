@@ -26,8 +26,8 @@ fn role(me: i32, leader: i32, epoch: i32) -> Assignment {
         leader: BrokerId(leader),
         leader_epoch: LeaderEpoch(epoch),
         partition_epoch: PartitionEpoch(epoch),
-        replicas: vec![BrokerId(1), BrokerId(2)],
-        isr: vec![BrokerId(1), BrokerId(2)],
+        replicas: [BrokerId(1), BrokerId(2)].into(),
+        isr: [BrokerId(1), BrokerId(2)].into(),
         elr: Vec::new(),
         trust: crate::trust::Trust::Proven,
         uncounted: 0,
@@ -690,7 +690,7 @@ fn an_empty_follower_outside_the_isr_is_checked_even_if_it_has_lost_its_last_epo
         .unwrap();
     assert!(!rejects_empty(&leader, &follower));
     let outside = Assignment {
-        isr: vec![BrokerId(1)],
+        isr: [BrokerId(1)].into(),
         ..role(2, 1, 4)
     };
     follower.assign(outside, Instant::now());
@@ -898,11 +898,11 @@ fn a_leader_behind_a_tier_of_the_same_epoch_quarantines_its_log_if_the_records_d
 #[test]
 fn every_replica_applies_the_truncation_of_a_failback_once() {
     let truncated = |role: Assignment| Assignment {
-        truncation: Some(ottla_controller::record::LogTruncation {
+        truncation: Some(Box::new(ottla_controller::record::LogTruncation {
             leader_epoch: LeaderEpoch(2),
             offset: Offset(3),
             tier_version: None,
-        }),
+        })),
         ..role
     };
     let (one, two) = (replica(1), replica(2));

@@ -13,8 +13,8 @@ fn assignment(partition_epoch: i32, isr: &[i32]) -> Assignment {
         leader: BrokerId(1),
         leader_epoch: LeaderEpoch(3),
         partition_epoch: PartitionEpoch(partition_epoch),
-        replicas: ids(&[1, 2, 3]),
-        isr: ids(isr),
+        replicas: ids(&[1, 2, 3]).into(),
+        isr: ids(isr).into(),
         elr: Vec::new(),
         trust: crate::trust::Trust::Proven,
         uncounted: 0,
@@ -279,7 +279,7 @@ fn fetches_that_waited_for_a_frozen_leader_do_not_confirm_it() {
 fn an_election_that_the_replica_never_saw_does_not_prove_its_log() {
     let role = |leader: i32, isr: &[i32], elr: &[i32]| Assignment {
         leader: BrokerId(leader),
-        replicas: vec![BrokerId(1), BrokerId(2)],
+        replicas: [BrokerId(1), BrokerId(2)].into(),
         isr: isr.iter().copied().map(BrokerId).collect(),
         elr: elr.iter().copied().map(BrokerId).collect(),
         trust: Trust::Unproven,

@@ -303,7 +303,8 @@ impl Defect {
                 Defect::LeadersShrinkAlone => {
                     let mut role = assignment(broker.replicas.node_id, known);
                     for (follower, lag) in replica.lags(now) {
-                        role.isr.retain(|id| *id != follower || lag < SLOW);
+                        let isr = role.isr.iter().copied();
+                        role.isr = isr.filter(|id| *id != follower || lag < SLOW).collect();
                     }
                     replica.assign(role, now);
                 }
@@ -408,7 +409,7 @@ pub(super) fn trust_all(broker: &Broker) {
             let role = assignment(broker.replicas.node_id, &topic.partitions[0]);
             let outside = Assignment {
                 leader: BrokerId::NONE,
-                isr: Vec::new(),
+                isr: Vec::new().into(),
                 elr: Vec::new(),
                 ..role.clone()
             };
