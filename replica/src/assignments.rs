@@ -272,8 +272,8 @@ pub fn assignment(me: BrokerId, partition: &PartitionImage) -> Assignment {
         elr: partition.elr.clone(),
         trust: Trust::Proven,
         tier: partition.tier.clone(),
-        deleted_records: partition.deleted_records,
-        truncation: partition.truncation.map(Box::new),
+        deleted_records: partition.deleted_records.map(Box::new),
+        truncation: partition.truncation.clone(),
     }
 }
 
@@ -361,7 +361,7 @@ fn apply_role(
     now: Instant,
 ) {
     let role = assignment(applier.node_id, assigned);
-    if let Some(truncation) = assigned.truncation
+    if let Some(truncation) = assigned.truncation()
         && partition.awaits_truncation(truncation)
     {
         let truncate = || partition.assign(role.clone(), now);

@@ -395,7 +395,7 @@ impl Recovery {
         if let Some(compacted_to) = of(&files.compacted) {
             log.set_compacted_to(compacted_to);
         }
-        if let Some(truncation) = task.topic.partitions[task.index as usize].truncation
+        if let Some(truncation) = task.topic.partitions[task.index as usize].truncation()
             && truncating::is_due(&log, truncation, None)
         {
             // The partition truncates the log before any writer of those files can see it.

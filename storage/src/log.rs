@@ -34,7 +34,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset, ProducerId, TopicId};
 
 use crate::disk::Disk;
 use crate::journal::FlushTiming;
-use crate::lazy::Lazy;
+use crate::lazy::{Empty, Lazy};
 use crate::sync::Mutex;
 
 mod ahead;
@@ -238,7 +238,7 @@ pub struct Log {
     idle_producers: Lazy<IdleProducers>,
     unwritten_firsts: UnwrittenFirsts,
     tail: Tail,
-    directory: Directory,
+    directory: Lazy<Directory>,
     /// Producer snapshots in the directory.
     snapshots: Lazy<BTreeSet<Offset>>,
     /// Producer snapshots taken at segment rolls, to be written by the next checkpoint.
@@ -284,6 +284,16 @@ struct Directory {
     synced: u64,
 }
 
+impl Empty for Directory {
+    const EMPTY: &'static Self = &Directory {
+        exists: false,
+        metadata_unsynced: false,
+        new: false,
+        changes: 0,
+        synced: 0,
+    };
+}
+
 impl Log {
     /// A new, empty log. Nothing is written before the first append.
     pub fn create(
@@ -323,7 +333,7 @@ impl Log {
             producers: Lazy::default(),
             idle_producers: Lazy::default(),
             unwritten_firsts: UnwrittenFirsts::default(),
-            directory: Directory::default(),
+            directory: Lazy::default(),
             snapshots: Lazy::default(),
             pending_snapshots: Lazy::default(),
             written_back: 0,

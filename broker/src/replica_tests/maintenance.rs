@@ -44,7 +44,7 @@ fn a_restart_finds_the_append_times_in_the_file_of_the_directory() {
 #[test]
 fn an_unused_partition_is_small_and_shares_its_configuration() {
     let size_bytes = size_of::<Partition>() + size_of::<GuardedLog>();
-    assert!(size_bytes <= 1_376, "{size_bytes}");
+    assert!(size_bytes <= 1_344, "{size_bytes}");
     let test = TestBroker::new();
     test.create_topic("t", 2);
     test.configure("t", "max.message.bytes", "5000");

@@ -110,7 +110,7 @@ fn hides_last_truncation(image: &MetadataImage, record: &MetadataRecord) -> bool
         .topics
         .partition(*topic_id, *partition)
         .is_some_and(|p| {
-            p.truncation
+            p.truncation()
                 .is_some_and(|last| last.offset < truncation.offset)
                 && p.replicas.iter().any(|replica| !p.isr.contains(replica))
         })
@@ -134,7 +134,7 @@ fn truncate(
         return None;
     }
     let tier = p.tier.as_deref();
-    let pending = p.truncation.zip(tier);
+    let pending = p.truncation().zip(tier);
     let pending = pending.filter(|(last, tier)| last.is_pending_in(tier));
     let offset = pending.map_or(offset, |(last, _)| offset.min(last.offset));
     let tier = tier.filter(|tier| tier.covered_to() > offset);

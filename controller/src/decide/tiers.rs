@@ -29,7 +29,7 @@ fn changed(image: &MetadataImage, change: &TierChange) -> Result<TierState, Tier
     }
     let mut state = partition.tier.as_deref().cloned().unwrap_or_default();
     state.start = state.start.max(change.start);
-    let truncation = partition.truncation.filter(|it| it.is_pending_in(&state));
+    let truncation = partition.truncation().filter(|it| it.is_pending_in(&state));
     if let Some(truncation) = truncation {
         let is_truncated = |(_, index): &(u64, TierIndex)| index.end <= truncation.offset;
         if !change.index.as_ref().is_some_and(is_truncated) {

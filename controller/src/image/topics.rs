@@ -44,10 +44,15 @@ pub struct PartitionImage {
     pub deleted_records: Option<DeletedRecords>,
     /// Only [`MetadataRecord::Truncation`] changes this.
     #[serde(skip)]
-    pub truncation: Option<LogTruncation>,
+    pub truncation: Option<Box<LogTruncation>>,
 }
 
 impl PartitionImage {
+    /// Returns the last truncation of a failback, which is boxed because few partitions have one.
+    pub fn truncation(&self) -> Option<LogTruncation> {
+        self.truncation.as_deref().copied()
+    }
+
     pub fn is_reassigning(&self) -> bool {
         !(self.adding.is_empty() && self.removing.is_empty())
     }
@@ -240,7 +245,7 @@ impl TopicsImage {
         if self.partition(id, index).is_some()
             && let Some(topic) = self.by_id.get_mut(&id)
         {
-            Arc::make_mut(topic).partitions[index as usize].truncation = Some(truncation);
+            Arc::make_mut(topic).partitions[index as usize].truncation = Some(Box::new(truncation));
         }
     }
 
@@ -339,7 +344,7 @@ impl TopicsImage {
             partition_epoch: r.partition_epoch,
             tier: old.and_then(|old| old.tier.clone()),
             deleted_records: old.and_then(|old| old.deleted_records),
-            truncation: old.and_then(|old| old.truncation),
+            truncation: old.and_then(|old| old.truncation.clone()),
         };
         if !partition.is_reassigning() {
             self.limited_moves.remove(&(r.topic_id, r.partition));
@@ -405,7 +410,7 @@ impl TopicsImage {
                     partition,
                     state: TierState::clone(state),
                 }));
-                records.extend(p.truncation.map(|truncation| MetadataRecord::Truncation {
+                records.extend(p.truncation().map(|truncation| MetadataRecord::Truncation {
                     topic_id,
                     partition,
                     truncation,

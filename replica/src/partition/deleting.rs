@@ -58,7 +58,13 @@ impl Partition {
     pub fn is_deletion_recorded(&self, before: Offset) -> bool {
         let is_recorded = self.with_lock_timeout(|inner, _| {
             let log = inner.log()?;
-            let deleted = inner.state.insync.assignment().deleted_records;
+            let deleted = inner
+                .state
+                .insync
+                .assignment()
+                .deleted_records
+                .as_deref()
+                .copied();
             let below = deleted.map(|deleted| deleted_below(log, deleted));
             Ok(below.unwrap_or_default() >= before)
         });
@@ -81,7 +87,13 @@ impl Partition {
     /// Applies the deletion in the current assignment. A follower deletes only records that it
     /// knows to be committed, and gets the rest of the deletion from its leader.
     pub(super) fn apply_deleted_records(&self, inner: &mut Inner, effects: &mut Effects) {
-        let deleted = inner.state.insync.assignment().deleted_records;
+        let deleted = inner
+            .state
+            .insync
+            .assignment()
+            .deleted_records
+            .as_deref()
+            .copied();
         let (Some(deleted), Ok(log)) = (deleted, inner.log()) else {
             return;
         };

@@ -54,7 +54,7 @@ pub struct Assignment {
     pub tier: Option<Arc<TierState>>,
     /// What DeleteRecords has removed. It also arrives with the role, so that no leader serves
     /// records whose deletion it has missed.
-    pub deleted_records: Option<DeletedRecords>,
+    pub deleted_records: Option<Box<DeletedRecords>>,
     /// What a failback has removed from the end of the log.
     pub truncation: Option<Box<LogTruncation>>,
 }

@@ -444,7 +444,7 @@ fn segments_roll_by_age_of_their_records_or_else_of_the_clock() {
 #[test]
 fn an_idle_log_is_small() {
     let bytes = size_of::<Log>();
-    assert!(bytes <= 528, "{bytes}");
+    assert!(bytes <= 512, "{bytes}");
 }
 
 #[test]
@@ -460,6 +460,7 @@ fn maintenance_allocates_no_part_of_a_log_without_records() {
             log.snapshots.is_allocated(),
             log.pending_snapshots.is_allocated(),
             log.holes.is_allocated(),
+            log.directory.is_allocated(),
             log.buffered.lock().is_allocated(),
             log.begun.lock().is_allocated(),
         ]
@@ -470,7 +471,7 @@ fn maintenance_allocates_no_part_of_a_log_without_records() {
     log.note_saved_start(Offset::ZERO);
     log.expire_producers(1_000);
     log.release_caches();
-    assert_eq!(allocated(&log), [false; 9]);
+    assert_eq!(allocated(&log), [false; 10]);
     log.append(batch(1, 1_000, 1), &client(1_000)).unwrap();
     assert!(allocated(&log).contains(&true));
 }

@@ -78,12 +78,12 @@ fn a_truncation_needs_a_frozen_topic_and_lets_its_tier_end_earlier_once() {
     assert!(commit(&mut cluster, 1, 10));
     configure(&mut cluster, &format!("{MIRROR_OF}=link:l:x"));
     let before = truncate(&mut cluster);
-    assert_eq!(before.truncation, None);
+    assert_eq!(before.truncation(), None);
 
     configure(&mut cluster, &format!("{MIRROR_OF}={}", frozen_mark("l")));
     let after = truncate(&mut cluster);
     assert_eq!(after.leader_epoch, before.leader_epoch.successor());
-    assert_eq!(after.truncation.map(|it| it.offset), Some(Offset(6)));
+    assert_eq!(after.truncation().map(|it| it.offset), Some(Offset(6)));
     assert!(!commit(&mut cluster, 2, 10));
     assert!(commit(&mut cluster, 2, 6));
     assert!(!commit(&mut cluster, 3, 5));
@@ -128,7 +128,7 @@ fn a_truncation_replaces_one_at_a_lower_offset_only_if_all_replicas_are_in_the_i
             .alter(link, ConfigChange::Incremental(ops.collect()))
             .1;
         let p = cluster.image.topics.partition(topic_id, 0).unwrap();
-        (result.is_ok(), p.truncation.unwrap().offset.0)
+        (result.is_ok(), p.truncation().unwrap().offset.0)
     };
     set_isr(&mut cluster, 2);
     assert_eq!(truncate(&mut cluster, "6"), (true, 6));

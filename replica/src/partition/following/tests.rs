@@ -809,7 +809,7 @@ fn with_deletion(role: Assignment, leader_epoch: i32, before: i64) -> Assignment
         before: Offset(before),
     };
     Assignment {
-        deleted_records: Some(deleted),
+        deleted_records: Some(Box::new(deleted)),
         ..role
     }
 }
