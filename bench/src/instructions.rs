@@ -40,6 +40,7 @@ const PATHS: &[HotPath] = &[
     ("fetch 80 KB", 1, "memory", |topic| topic.fetch(0..1, KB_16, 5)),
     ("a parked fetch and the produce that wakes it", 1, "memory", |topic| topic.tail(1)),
     ("incremental fetch of 100 idle partitions", 100, "memory", |topic| topic.idle_session()),
+    ("full fetch of 100 idle partitions", 100, "memory", |topic| topic.idle_without_session()),
     ("metadata of 10 partitions", 10, "memory", |topic| topic.metadata()),
     ("offset commit, synced", 1, "memory", |topic| topic.commit(1)),
     ("heartbeat", 1, "memory", |topic| topic.heartbeat(1)),

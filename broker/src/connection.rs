@@ -453,6 +453,7 @@ impl Drop for Connection {
         self.in_flight = InFlightQueue::default();
         let sessions = &self.broker.shares.sessions;
         sessions.disconnected(self.client.connection, self.broker.clock.now());
+        self.broker.sessions.disconnected(self.client.connection);
         self.broker.clients.leave(&self.client);
     }
 }

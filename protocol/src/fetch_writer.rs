@@ -24,6 +24,8 @@ const PREFERRED_REPLICA_FROM: i16 = 11;
 const FLEXIBLE_FROM: i16 = 12;
 const TOPIC_ID_FROM: i16 = 13;
 const ENDPOINTS_FROM: i16 = 16;
+/// The largest size of a partition that has no records, aborted transactions or tags.
+const EMPTY_PARTITION_BYTES: usize = 42;
 
 /// A transaction whose records a read-committed consumer must drop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -133,6 +135,11 @@ impl<B: Body> FetchWriter<B> {
         }
     }
 
+    /// Allocates the room for this many partitions at once.
+    pub fn reserve(&mut self, partitions: usize) {
+        self.buf.reserve(256 + partitions * EMPTY_PARTITION_BYTES);
+    }
+
     /// Starts a topic; `name` is written up to version 12 and `topic_id` from version 13.
     pub fn topic(&mut self, name: &str, topic_id: TopicId, partition_count: usize) {
         self.end_topic();
@@ -146,6 +153,7 @@ impl<B: Body> FetchWriter<B> {
     }
 
     /// Writes one partition of the current topic, with its records.
+    #[inline]
     pub fn partition(
         &mut self,
         partition: &FetchPartitionResponse<'_>,
@@ -175,13 +183,17 @@ impl<B: Body> FetchWriter<B> {
         }
     }
 
+    #[inline]
     fn partition_head(&mut self, partition: &FetchPartitionResponse<'_>) {
         let buf = &mut self.buf;
         let flexible = self.flexible;
-        buf.put_i32(partition.partition_index);
-        buf.put_i16(partition.error.code());
-        buf.put_i64(partition.high_watermark.0);
-        buf.put_i64(partition.last_stable_offset.0);
+        // One copy is faster than one for each field, and a response may have thousands of these.
+        let mut fields = [0; 22];
+        fields[..4].copy_from_slice(&partition.partition_index.to_be_bytes());
+        fields[4..6].copy_from_slice(&partition.error.code().to_be_bytes());
+        fields[6..14].copy_from_slice(&partition.high_watermark.0.to_be_bytes());
+        fields[14..].copy_from_slice(&partition.last_stable_offset.0.to_be_bytes());
+        buf.put_slice(&fields);
         if self.version >= LOG_START_OFFSET_FROM {
             buf.put_i64(partition.log_start_offset.0);
         }
@@ -201,6 +213,7 @@ impl<B: Body> FetchWriter<B> {
         }
     }
 
+    #[inline]
     fn partition_tags(&mut self, partition: &FetchPartitionResponse<'_>) {
         let count = u8::from(partition.diverging_epoch.is_some())
             + u8::from(partition.current_leader.is_some())
@@ -208,6 +221,12 @@ impl<B: Body> FetchWriter<B> {
             + u8::from(partition.removals.is_some())
             + u8::from(partition.stream_position.is_some());
         self.buf.put_u8(count);
+        if count > 0 {
+            self.put_partition_tags(partition);
+        }
+    }
+
+    fn put_partition_tags(&mut self, partition: &FetchPartitionResponse<'_>) {
         if let Some(diverging) = partition.diverging_epoch {
             put_unsigned_varint(&mut self.buf, 0);
             put_unsigned_varint(&mut self.buf, 13);

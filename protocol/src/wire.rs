@@ -284,6 +284,7 @@ pub fn varlong_size(value: i64) -> usize {
 }
 
 /// Writes the element count of an array.
+#[inline]
 pub fn put_array_len(buf: &mut BytesMut, flexible: bool, count: usize) {
     if flexible {
         put_unsigned_varint(buf, count as u32 + 1);
@@ -293,6 +294,7 @@ pub fn put_array_len(buf: &mut BytesMut, flexible: bool, count: usize) {
 }
 
 /// Writes a null array or a null byte field.
+#[inline]
 pub fn put_null_array(buf: &mut BytesMut, flexible: bool) {
     if flexible {
         buf.put_u8(0);

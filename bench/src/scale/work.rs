@@ -211,6 +211,15 @@ impl<'a> Topic<'a> {
         }))
     }
 
+    pub(crate) fn idle_without_session(&self) -> Result<Step> {
+        let mut line = Line::to(self.peer)?;
+        let all = self.fetch_request(0..self.partitions, 1 << 20)?;
+        Ok(Box::new(move || {
+            line.send(FETCH, &all)?;
+            fetched(&mut line, 0).map(|()| 1)
+        }))
+    }
+
     pub(crate) fn metadata(&self) -> Result<Step> {
         let (mut line, request) = (Line::to(self.peer)?, self.metadata_request());
         Ok(Box::new(move || {

@@ -7,6 +7,7 @@
 //! and the random ids. A request of an existing session takes the cache's lock only for a shared
 //! lookup, and does all else under the session's own locks.
 
+pub mod implicit;
 mod session;
 mod stream;
 
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::fetch_view::FetchRequest;
+use ottla_protocol::fetch_view::{FetchPartition, FetchRequest};
 use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_security::acl::Acls;
 use ottla_security::{Identity, Principal};
@@ -103,6 +104,7 @@ impl From<&PartitionState> for SentState {
 #[derive(Debug, Clone, Copy)]
 pub struct Visit {
     pub said: PartitionState,
+    pub last_stable_offset: Offset,
     /// The partition's leader epoch, if the reader is at the end of what it may read. Another read
     /// would then find the same until the partition changes.
     pub idle_in: Option<LeaderEpoch>,
@@ -182,6 +184,9 @@ pub struct Plan {
     pub session_id: i32,
     /// Whether the response includes only partitions that changed.
     pub incremental: bool,
+    /// With an implicit session, the number of partitions of each topic in the response. Otherwise
+    /// it is empty.
+    pub listed_topics: Vec<usize>,
     session: Option<Arc<CacheEntry>>,
     /// The request's number within its session.
     request: u64,
@@ -195,6 +200,22 @@ struct CacheEntry {
     /// It has a lock of its own, because the holder of the session's lock may wait for a partition.
     usage: Mutex<Usage>,
     turns: Mutex<Turns>,
+}
+
+impl CacheEntry {
+    fn new(session: Session, privileged: bool, size: usize, now: Instant) -> Arc<CacheEntry> {
+        Arc::new(CacheEntry {
+            session: Mutex::new(session),
+            turns: Mutex::default(),
+            created: now,
+            privileged,
+            usage: Mutex::new(Usage {
+                last_used: now,
+                size,
+                owner: None,
+            }),
+        })
+    }
 }
 
 impl std::fmt::Debug for CacheEntry {
@@ -218,13 +239,17 @@ pub struct FetchSessions {
     /// A removed session is dropped after the lock is released, because it then visits all its
     /// partitions.
     slots: RwLock<Slots>,
+    /// The implicit sessions by connection. They have `slots_max` places of their own, and are not
+    /// evicted.
+    implicit: RwLock<BTreeMap<u64, Arc<CacheEntry>>>,
     slots_max: usize,
 }
 
 impl FetchSessions {
     pub fn new(slots_max: usize) -> FetchSessions {
         FetchSessions {
-            slots: RwLock::new(BTreeMap::new()),
+            slots: RwLock::default(),
+            implicit: RwLock::default(),
             slots_max,
         }
     }
@@ -293,17 +318,7 @@ impl FetchSessions {
         let size = asked.targets.len();
         let mut session = Session::new(uses_topic_ids, asked.reader.clone());
         session.is_stream = asked.targets.iter().any(|it| it.streamed.is_some());
-        let entry = Arc::new(CacheEntry {
-            session: Mutex::new(session),
-            turns: Mutex::default(),
-            created: now,
-            privileged,
-            usage: Mutex::new(Usage {
-                last_used: now,
-                size,
-                owner: None,
-            }),
-        });
+        let entry = CacheEntry::new(session, privileged, size, now);
         let mut slots = self.slots.write();
         let is_full = slots.len() >= self.slots_max;
         let evicted = is_full.then(|| evict(&mut slots, privileged, size, now));
@@ -324,6 +339,7 @@ impl FetchSessions {
             targets,
             session_id: id,
             incremental: false,
+            listed_topics: Vec::new(),
             session: Some(entry),
             request,
         }
@@ -359,6 +375,7 @@ impl FetchSessions {
             targets,
             session_id: id,
             incremental: true,
+            listed_topics: Vec::new(),
             session: Some(entry),
             request,
         })
@@ -431,6 +448,30 @@ impl Target {
             told: None,
         }
     }
+
+    /// Creates the target for a partition of a request.
+    pub fn asked(topic: TopicKey, asked: &FetchPartition) -> Target {
+        let (max_bytes, current_leader_epoch) = normalized(asked);
+        Target {
+            current_leader_epoch,
+            last_fetched_epoch: asked.last_fetched_epoch,
+            ..Target::new(topic, asked.partition, asked.fetch_offset, max_bytes)
+        }
+    }
+
+    /// Whether [`Target::asked`] would give the same parameters.
+    fn is_asked_as(&self, asked: &FetchPartition) -> bool {
+        self.offset == asked.fetch_offset
+            && (self.max_bytes, self.current_leader_epoch) == normalized(asked)
+            && self.last_fetched_epoch == asked.last_fetched_epoch
+    }
+}
+
+/// Returns the byte limit and the leader epoch. Kafka treats a negative limit as 0, and every
+/// negative epoch as absent.
+fn normalized(asked: &FetchPartition) -> (u32, LeaderEpoch) {
+    let max_bytes = u32::try_from(asked.partition_max_bytes).unwrap_or(0);
+    (max_bytes, asked.current_leader_epoch.max(LeaderEpoch::NONE))
 }
 
 /// Evicts a session to make room for one with the given privilege and size, and returns it. Returns

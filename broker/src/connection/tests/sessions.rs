@@ -13,6 +13,7 @@ use super::second_broker::{FOLLOWER, LEADER, create_replicated, register_followe
 use super::*;
 
 mod events;
+mod implicit;
 
 const VERSION: i16 = 17;
 /// The time between two requests. Five such steps make a follower silent.

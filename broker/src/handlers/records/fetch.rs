@@ -14,7 +14,7 @@ mod throttle;
 use bytes::BytesMut;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::fetch_view::FetchRequest;
-use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
+use ottla_protocol::types::{BrokerId, Offset};
 use ottla_replica::isr_changes::handle_objection;
 use ottla_replica::partition::{Follower, Isolation, Progress};
 use rand::Rng;
@@ -22,7 +22,7 @@ use rand::Rng;
 use crate::handlers::records::hosted;
 use crate::handlers::wire::is_reachable;
 use crate::request::context::RequestContext;
-use crate::request::fetch_session::{Asked, Reader, Streamed, Target};
+use crate::request::fetch_session::{Asked, Plan, Reader, Streamed, Target, implicit};
 use crate::request::reply::{Answer, CloseReason, Reply};
 use crate::security::authorize::{self, Requester};
 use answer::Writer;
@@ -88,16 +88,12 @@ pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
         }),
         lacks_lease: follower.is_none() && !ctx.broker.replicas.lease.holds(ctx.now),
     };
-    let asked = translate(ctx, &request, &body, reader);
     if let Some(tag) = request.stream.as_ref().filter(|_| continues_stream) {
+        let asked = translate(ctx, &request, &body, reader);
         return credit::handle(ctx, &request, tag, asked, writer);
     }
     let logs = ctx.broker.logs();
-    let random = || logs.rng.lock().random();
-    let plan = logs
-        .sessions
-        .plan(&request, ctx.version, asked, ctx.now, random);
-    let plan = match plan {
+    let plan = match plan(ctx, &request, &body, reader) {
         Ok(plan) => plan,
         Err(error) => return Reply::Now(writer.refuse(error)),
     };
@@ -136,6 +132,27 @@ pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
         return Reply::Now(writer.write(pass));
     }
     long_poll::park(ctx, pass, cold, writer, min_bytes, max_wait_ms)
+}
+
+/// Determines which partitions a request reads. An error applies to the whole request.
+fn plan(
+    ctx: &RequestContext<'_>,
+    request: &FetchRequest,
+    body: &[u8],
+    reader: Reader,
+) -> Result<Plan, ErrorCode> {
+    let logs = ctx.broker.logs();
+    let sessions = logs.sessions;
+    if implicit::is_wanted(request) {
+        let listed = |it| (hosted::topic_key(ctx, it, body), request.partitions(it));
+        let topics = Vec::from_iter(request.topics().iter().map(listed));
+        if let Some(plan) = sessions.plan_implicit(ctx.connection, &topics, &reader, ctx.now) {
+            return Ok(plan);
+        }
+    }
+    let asked = translate(ctx, request, body, reader);
+    let random = || logs.rng.lock().random();
+    sessions.plan(request, ctx.version, asked, ctx.now, random)
 }
 
 /// Identifies the follower that sent a replica fetch. It must be another broker of this cluster and
@@ -223,16 +240,7 @@ fn translate(
     for topic in request.topics() {
         let key = hosted::topic_key(ctx, topic, body);
         for partition in request.partitions(topic) {
-            let max_bytes = limit(partition.partition_max_bytes);
-            let mut target = Target::new(
-                key.clone(),
-                partition.partition,
-                partition.fetch_offset,
-                max_bytes,
-            );
-            // In a Fetch request, Kafka treats every negative leader epoch as absent.
-            target.current_leader_epoch = partition.current_leader_epoch.max(LeaderEpoch::NONE);
-            target.last_fetched_epoch = partition.last_fetched_epoch;
+            let mut target = Target::asked(key.clone(), partition);
             target.streamed = is_stream.then_some(Streamed {
                 listed_in: request.session_epoch,
                 durable: Some(partition.fetch_offset),

@@ -16,16 +16,18 @@
 //! lock is taken before any lock of a partition.
 
 mod cursors;
+mod listing;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ottla_protocol::types::LeaderEpoch;
+use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_replica::metadata::TopicKey;
 use ottla_replica::partition::{FetchClock, Partition};
 use ottla_replica::purgatory::{FetchWait, Ready, ReadyList};
 
 use super::{Asked, Reader, SentState, Target, Visit};
+use listing::Listing;
 
 struct Entry {
     /// The session is registered with `target.hosted`.
@@ -36,6 +38,8 @@ struct Entry {
     active_at: Option<u32>,
     /// Whether the partition may be using the session's clock.
     has_clock: bool,
+    /// The value in the last response.
+    last_stable_offset: Offset,
 }
 
 pub(super) struct Session {
@@ -57,6 +61,8 @@ pub(super) struct Session {
     ready: Arc<ReadyList>,
     /// A follower's fetch times. Dropping the clock stops it for all partitions.
     clock: Option<Arc<FetchClock>>,
+    /// Set in an implicit session, whose order is that of its latest request.
+    listing: Option<Listing>,
 }
 
 impl Session {
@@ -74,6 +80,7 @@ impl Session {
             active: Vec::new(),
             ready: Arc::default(),
             clock: None,
+            listing: None,
         }
     }
 
@@ -147,8 +154,8 @@ impl Session {
     }
 
     /// Adds a partition at the end of the order, or updates the fetch parameters of an existing
-    /// one.
-    fn put(&mut self, target: Target) {
+    /// one. Returns its slot.
+    fn put(&mut self, target: Target) -> u32 {
         let key = (target.topic.clone(), target.partition);
         if let Some(&slot) = self.slots.get(&key) {
             self.detach_clock(slot);
@@ -162,7 +169,7 @@ impl Session {
                 known.told = known.told.filter(|_| target.streamed.is_none());
             }
             self.activate(slot);
-            return;
+            return slot;
         }
         let slot = self.free_slots.pop().unwrap_or_else(|| {
             self.entries.push(None);
@@ -174,9 +181,11 @@ impl Session {
             place: self.places_made,
             active_at: None,
             has_clock: false,
+            last_stable_offset: Offset(-1),
         });
         self.slots.insert(key, slot);
         self.activate(slot);
+        slot
     }
 
     /// Removes a partition. The caller must remove its slot from `active`.
@@ -309,7 +318,8 @@ impl Session {
                 .filter(|entry| entry.target.is_same_entry(target));
             let Some(entry) = entry else { continue };
             entry.target.told = Some(SentState::from(&visit.said));
-            if visit.said.has_records {
+            entry.last_stable_offset = visit.last_stable_offset;
+            if visit.said.has_records && self.listing.is_none() {
                 self.places_made += 1;
                 entry.place = self.places_made;
             }

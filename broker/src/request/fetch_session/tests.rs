@@ -86,6 +86,7 @@ fn said(has_records: bool, high_watermark: i64) -> PartitionState {
 fn tell(plan: &Plan, states: [PartitionState; 3]) {
     plan.finish(states.into_iter().map(|said| Visit {
         said,
+        last_stable_offset: said.high_watermark,
         idle_in: None,
     }));
 }

@@ -106,7 +106,8 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "max.incremental.fetch.session.cache.slots",
         "1000",
-        "Maximum number of cached incremental fetch sessions.",
+        "Maximum number of cached incremental fetch sessions. The broker keeps as many implicit \
+         sessions for the connections of consumers that use none.",
     )
     .at_least(0)
     .sets(|c, v| c.fetch_session_cache_slots = v.usize()),

@@ -20,7 +20,8 @@ use crate::broker::Broker;
 use crate::handlers::records::hosted;
 use crate::observe::traces::trace::Trace;
 use crate::request::context::RequestContext;
-use crate::request::fetch_session::Target;
+use crate::request::fetch_session::implicit::{IdleOffsets, Listed};
+use crate::request::fetch_session::{Plan, Target};
 use crate::request::reply::{Answer, CloseReason};
 
 /// The first version with a top-level error code.
@@ -87,6 +88,7 @@ impl Writer {
             plan,
             found,
             throttle,
+            was_cold,
             ..
         } = pass;
         if let Some(throttle) = throttle {
@@ -99,6 +101,26 @@ impl Writer {
                 }
             }
         }
+        let leaders: Vec<CurrentLeader> = found.iter().filter_map(Found::leader).collect();
+        let writer = match plan.listed_topics.is_empty() {
+            true => self.write_results(&plan, found),
+            false => self.write_listed(&plan, found, was_cold),
+        };
+        let image = self.broker.metadata.image();
+        let endpoints = hosted::endpoints(&image, &self.listener, leaders.into_iter());
+        Answer::Pieces(writer.finish(&endpoints))
+    }
+
+    fn begin(&self, plan: &Plan, topic_count: usize) -> FetchWriter<RecordData> {
+        let head = FetchResponseHead {
+            session_id: plan.session_id,
+            ..FetchResponseHead::default()
+        };
+        FetchWriter::new(self.correlation_id, self.version, head, topic_count)
+    }
+
+    /// Writes the results of the targets, except those that an incremental response omits.
+    fn write_results(&self, plan: &Plan, found: Vec<Found>) -> FetchWriter<RecordData> {
         let included: Vec<(usize, Found)> = found
             .into_iter()
             .enumerate()
@@ -110,12 +132,7 @@ impl Writer {
         let same_topic =
             |a: &(usize, Found), b: &(usize, Found)| targets[a.0].topic == targets[b.0].topic;
         let counts: Vec<usize> = included.chunk_by(same_topic).map(<[_]>::len).collect();
-        let leaders: Vec<CurrentLeader> = included.iter().filter_map(|(_, f)| f.leader()).collect();
-        let head = FetchResponseHead {
-            session_id: plan.session_id,
-            ..FetchResponseHead::default()
-        };
-        let mut writer = FetchWriter::new(self.correlation_id, self.version, head, counts.len());
+        let mut writer = self.begin(plan, counts.len());
         let mut included = included.into_iter();
         for count in counts {
             for (n, (index, found)) in included.by_ref().take(count).enumerate() {
@@ -126,9 +143,47 @@ impl Writer {
                 self.write_partition(&mut writer, target, found);
             }
         }
-        let image = self.broker.metadata.image();
-        let endpoints = hosted::endpoints(&image, &self.listener, leaders.into_iter());
-        Answer::Pieces(writer.finish(&endpoints))
+        writer
+    }
+
+    /// Writes all partitions of a request with an implicit session. After a wait for the disk, the
+    /// idle ones get their current offsets, which another client may have been told by now.
+    fn write_listed(
+        &self,
+        plan: &Plan,
+        mut found: Vec<Found>,
+        was_cold: bool,
+    ) -> FetchWriter<RecordData> {
+        let mut writer = self.begin(plan, plan.listed_topics.len());
+        writer.reserve(plan.listed_topics.iter().sum());
+        let (mut counts, mut left) = (plan.listed_topics.iter(), 0);
+        plan.for_each_listed(|target, listed| {
+            if left == 0 {
+                left = counts.next().copied().unwrap_or(1);
+                writer.topic(target.topic.name(), target.topic.id(), left);
+            }
+            left -= 1;
+            match listed {
+                Listed::Read(index) => {
+                    let found = std::mem::replace(&mut found[index], Found::NotRead);
+                    self.write_partition(&mut writer, &plan.targets[index], found);
+                }
+                Listed::Idle(last) => {
+                    let late = target.hosted.as_ref().filter(|_| was_cold);
+                    let current = late.and_then(|partition| partition.marks().ok());
+                    let offsets = current.map_or(last, IdleOffsets::from);
+                    let response = FetchPartitionResponse {
+                        high_watermark: offsets.high_watermark,
+                        last_stable_offset: offsets.last_stable_offset,
+                        log_start_offset: offsets.log_start_offset,
+                        aborted_transactions: self.read_committed.then_some(&[]),
+                        ..FetchPartitionResponse::failed(target.partition, ErrorCode::NONE)
+                    };
+                    writer.partition(&response, []);
+                }
+            }
+        });
+        writer
     }
 
     fn write_partition(&self, writer: &mut FetchWriter<RecordData>, target: &Target, found: Found) {

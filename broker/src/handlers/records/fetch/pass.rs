@@ -62,6 +62,8 @@ pub(super) struct FetchState {
     urgent: bool,
     /// The result of a read that had to wait for the disk, until the next read attempt uses it.
     cold_result: Option<ColdReadResult>,
+    /// Whether a read has waited for the disk, during which idle partitions may have changed.
+    pub(super) was_cold: bool,
     pub(super) awaited: Vec<Awaited>,
     /// Set for the fetch of a follower while replication may be throttled.
     pub(super) throttle: Option<Box<FetchThrottle>>,
@@ -91,6 +93,7 @@ impl FetchState {
             ending_bytes: 0,
             urgent: false,
             cold_result: None,
+            was_cold: false,
             awaited: Vec::new(),
             throttle: None,
             allows_follower: false,
@@ -127,6 +130,7 @@ impl FetchState {
     /// Stores the result of a read that waited for the disk, for the next read attempt.
     pub(super) fn cold_result(&mut self, cold_result: ColdReadResult) {
         self.cold_result = Some(cold_result);
+        self.was_cold = true;
         if let Some(follower) = self.plan.refresh_durable() {
             self.isolation = Isolation::Follower(follower);
         }
@@ -221,8 +225,13 @@ impl FetchState {
                 }
                 _ => None,
             };
+            let last_stable_offset = match found {
+                Found::Read(read) => read.marks.last_stable_offset,
+                _ => Offset(-1),
+            };
             Visit {
                 said: found.session_state(),
+                last_stable_offset,
                 idle_in,
             }
         }));
