@@ -235,7 +235,7 @@ impl MetadataDelta {
                 self.tiers_changed.insert((after.id, partition));
             }
             let removed = |one: Option<&PartitionImage>| {
-                one.map_or((None, None), |one| (one.deleted_records, one.truncation))
+                one.map_or((None, None), |one| (one.deleted_records, one.truncation()))
             };
             if removed(old) != removed(new) {
                 self.records_deleted.insert((after.id, partition));
