@@ -122,6 +122,7 @@ impl Stream {
             targets,
             session_id: self.id,
             incremental: true,
+            listed_topics: Vec::new(),
             session: Some(Arc::clone(&self.entry)),
             request,
         };
