@@ -270,6 +270,7 @@ impl FetchRequest {
     }
 }
 
+#[inline(always)]
 fn parse_partition(reader: &mut Reader<'_>, version: i16) -> Result<FetchPartition, DecodeError> {
     let mut parsed = FetchPartition {
         partition: reader.i32()?,
@@ -292,17 +293,27 @@ fn parse_partition(reader: &mut Reader<'_>, version: i16) -> Result<FetchPartiti
         parsed.log_start_offset = Offset(reader.i64()?);
     }
     parsed.partition_max_bytes = reader.i32()?;
-    if version >= FLEXIBLE_FROM {
-        reader.tagged_fields(|tag, value| {
-            match tag {
-                0 if version < DIRECTORY_ID_FROM => return Err(DecodeError::TagVersion { tag }),
-                1 if version < HIGH_WATERMARK_FROM => return Err(DecodeError::TagVersion { tag }),
-                0 => parsed.replica_directory_id = value.topic_id()?.0,
-                1 => parsed.high_watermark = Offset(value.i64()?),
-                _ => return Ok(()),
-            }
-            value.end_of_tag(tag)
-        })?;
+    if version < FLEXIBLE_FROM || reader.skip_no_tags() {
+        return Ok(parsed);
     }
+    with_partition_tags(parsed, reader, version)
+}
+
+#[inline(never)]
+fn with_partition_tags(
+    mut parsed: FetchPartition,
+    reader: &mut Reader<'_>,
+    version: i16,
+) -> Result<FetchPartition, DecodeError> {
+    reader.tagged_fields(|tag, value| {
+        match tag {
+            0 if version < DIRECTORY_ID_FROM => return Err(DecodeError::TagVersion { tag }),
+            1 if version < HIGH_WATERMARK_FROM => return Err(DecodeError::TagVersion { tag }),
+            0 => parsed.replica_directory_id = value.topic_id()?.0,
+            1 => parsed.high_watermark = Offset(value.i64()?),
+            _ => return Ok(()),
+        }
+        value.end_of_tag(tag)
+    })?;
     Ok(parsed)
 }

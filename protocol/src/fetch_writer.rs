@@ -96,6 +96,21 @@ pub struct FetchResponseHead {
     pub session_id: i32,
 }
 
+/// The encoding of a partition without records or an error, for [`FetchWriter::empty_partition`].
+#[derive(Debug)]
+pub struct EmptyPartition {
+    bytes: [u8; EMPTY_PARTITION_BYTES],
+    len: usize,
+}
+
+/// The offsets that a response reports for a partition.
+#[derive(Clone, Copy, Debug)]
+pub struct PartitionOffsets {
+    pub high_watermark: Offset,
+    pub last_stable_offset: Offset,
+    pub log_start_offset: Offset,
+}
+
 /// A response that is being written. `B` is the type of the record data.
 #[derive(Debug)]
 pub struct FetchWriter<B> {
@@ -135,11 +150,6 @@ impl<B: Body> FetchWriter<B> {
         }
     }
 
-    /// Allocates the room for this many partitions at once.
-    pub fn reserve(&mut self, partitions: usize) {
-        self.buf.reserve(256 + partitions * EMPTY_PARTITION_BYTES);
-    }
-
     /// Starts a topic; `name` is written up to version 12 and `topic_id` from version 13.
     pub fn topic(&mut self, name: &str, topic_id: TopicId, partition_count: usize) {
         self.end_topic();
@@ -153,7 +163,6 @@ impl<B: Body> FetchWriter<B> {
     }
 
     /// Writes one partition of the current topic, with its records.
-    #[inline]
     pub fn partition(
         &mut self,
         partition: &FetchPartitionResponse<'_>,
@@ -183,17 +192,47 @@ impl<B: Body> FetchWriter<B> {
         }
     }
 
+    /// Makes room for `count` partitions without records, and returns their encoding.
+    pub fn prepare_empty(&mut self, count: usize, is_read_committed: bool) -> EmptyPartition {
+        self.buf.reserve((count + 1) * EMPTY_PARTITION_BYTES);
+        let start = self.buf.len();
+        let response = FetchPartitionResponse {
+            aborted_transactions: is_read_committed.then_some(&[]),
+            ..FetchPartitionResponse::failed(0, ErrorCode::NONE)
+        };
+        self.partition(&response, []);
+        let mut empty = EmptyPartition {
+            bytes: [0; EMPTY_PARTITION_BYTES],
+            len: self.buf.len() - start,
+        };
+        empty.bytes[..empty.len].copy_from_slice(&self.buf[start..]);
+        self.buf.truncate(start);
+        empty
+    }
+
+    /// Like [`FetchWriter::partition`] without records, but several times faster. A response may
+    /// have thousands of such partitions.
     #[inline]
+    pub fn empty_partition(&mut self, empty: &EmptyPartition, index: i32, at: PartitionOffsets) {
+        let start = self.buf.len();
+        self.buf.put_slice(&empty.bytes);
+        let bytes = &mut self.buf[start..start + EMPTY_PARTITION_BYTES];
+        bytes[..4].copy_from_slice(&index.to_be_bytes());
+        bytes[6..14].copy_from_slice(&at.high_watermark.0.to_be_bytes());
+        bytes[14..22].copy_from_slice(&at.last_stable_offset.0.to_be_bytes());
+        if self.version >= LOG_START_OFFSET_FROM {
+            bytes[22..30].copy_from_slice(&at.log_start_offset.0.to_be_bytes());
+        }
+        self.buf.truncate(start + empty.len);
+    }
+
     fn partition_head(&mut self, partition: &FetchPartitionResponse<'_>) {
         let buf = &mut self.buf;
         let flexible = self.flexible;
-        // One copy is faster than one for each field, and a response may have thousands of these.
-        let mut fields = [0; 22];
-        fields[..4].copy_from_slice(&partition.partition_index.to_be_bytes());
-        fields[4..6].copy_from_slice(&partition.error.code().to_be_bytes());
-        fields[6..14].copy_from_slice(&partition.high_watermark.0.to_be_bytes());
-        fields[14..].copy_from_slice(&partition.last_stable_offset.0.to_be_bytes());
-        buf.put_slice(&fields);
+        buf.put_i32(partition.partition_index);
+        buf.put_i16(partition.error.code());
+        buf.put_i64(partition.high_watermark.0);
+        buf.put_i64(partition.last_stable_offset.0);
         if self.version >= LOG_START_OFFSET_FROM {
             buf.put_i64(partition.log_start_offset.0);
         }
@@ -213,7 +252,6 @@ impl<B: Body> FetchWriter<B> {
         }
     }
 
-    #[inline]
     fn partition_tags(&mut self, partition: &FetchPartitionResponse<'_>) {
         let count = u8::from(partition.diverging_epoch.is_some())
             + u8::from(partition.current_leader.is_some())
@@ -221,12 +259,6 @@ impl<B: Body> FetchWriter<B> {
             + u8::from(partition.removals.is_some())
             + u8::from(partition.stream_position.is_some());
         self.buf.put_u8(count);
-        if count > 0 {
-            self.put_partition_tags(partition);
-        }
-    }
-
-    fn put_partition_tags(&mut self, partition: &FetchPartitionResponse<'_>) {
         if let Some(diverging) = partition.diverging_epoch {
             put_unsigned_varint(&mut self.buf, 0);
             put_unsigned_varint(&mut self.buf, 13);

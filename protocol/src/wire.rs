@@ -80,10 +80,12 @@ impl<'a> Reader<'a> {
         self.array().map(i16::from_be_bytes)
     }
 
+    #[inline]
     pub fn i32(&mut self) -> Result<i32, DecodeError> {
         self.array().map(i32::from_be_bytes)
     }
 
+    #[inline]
     pub fn i64(&mut self) -> Result<i64, DecodeError> {
         self.array().map(i64::from_be_bytes)
     }
@@ -203,6 +205,14 @@ impl<'a> Reader<'a> {
         self.tagged_fields_at(|tag, _, value| known(tag, value))
     }
 
+    /// Skips a section of tagged fields if it is empty, and returns whether it was.
+    #[inline]
+    pub fn skip_no_tags(&mut self) -> bool {
+        let is_empty = self.bytes.get(self.position) == Some(&0);
+        self.position += usize::from(is_empty);
+        is_empty
+    }
+
     /// Like [`Reader::tagged_fields`], but also passes each value's position in the body.
     pub fn tagged_fields_at(
         &mut self,
@@ -284,7 +294,6 @@ pub fn varlong_size(value: i64) -> usize {
 }
 
 /// Writes the element count of an array.
-#[inline]
 pub fn put_array_len(buf: &mut BytesMut, flexible: bool, count: usize) {
     if flexible {
         put_unsigned_varint(buf, count as u32 + 1);
@@ -294,7 +303,6 @@ pub fn put_array_len(buf: &mut BytesMut, flexible: bool, count: usize) {
 }
 
 /// Writes a null array or a null byte field.
-#[inline]
 pub fn put_null_array(buf: &mut BytesMut, flexible: bool) {
     if flexible {
         buf.put_u8(0);

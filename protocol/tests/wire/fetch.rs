@@ -8,7 +8,7 @@ use kafka_protocol::messages::fetch_response::{
 use ottla_protocol::fetch_view::FetchRequest;
 use ottla_protocol::fetch_writer::{
     AbortedTransaction, CurrentLeader, DivergingEpoch, FetchPartitionResponse, FetchResponseHead,
-    FetchWriter, NodeEndpoint,
+    FetchWriter, NodeEndpoint, PartitionOffsets,
 };
 use ottla_protocol::guard::sample;
 use ottla_protocol::messages::{
@@ -348,4 +348,33 @@ fn bodies_are_handed_on_and_never_copied() {
         })
         .collect();
     assert_eq!(sent, [body.as_ptr()]);
+}
+
+#[test]
+fn the_fast_encoding_of_an_empty_partition_equals_the_general_one() {
+    let offsets = PartitionOffsets {
+        high_watermark: Offset(1 << 40),
+        last_stable_offset: Offset(70_000),
+        log_start_offset: Offset(3),
+    };
+    for (version, is_read_committed) in (4..=18).flat_map(|it| [(it, false), (it, true)]) {
+        let [mut fast, mut general] = [0, 1].map(|_| {
+            let mut writer = FetchWriter::<Bytes>::new(1, version, FetchResponseHead::default(), 1);
+            writer.topic("t", TopicId::ZERO, 2);
+            writer
+        });
+        let empty = fast.prepare_empty(2, is_read_committed);
+        for index in [300, 5] {
+            fast.empty_partition(&empty, index, offsets);
+            let response = FetchPartitionResponse {
+                high_watermark: offsets.high_watermark,
+                last_stable_offset: offsets.last_stable_offset,
+                log_start_offset: offsets.log_start_offset,
+                aborted_transactions: is_read_committed.then_some(&[]),
+                ..FetchPartitionResponse::failed(index, ErrorCode::NONE)
+            };
+            general.partition(&response, []);
+        }
+        assert_eq!(fast.finish(&[]), general.finish(&[]), "version {version}");
+    }
 }

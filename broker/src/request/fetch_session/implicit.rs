@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use ottla_protocol::fetch_view::{FetchPartition, FetchRequest};
-use ottla_protocol::types::{BrokerId, Offset};
+use ottla_protocol::fetch_writer::PartitionOffsets;
+use ottla_protocol::types::BrokerId;
 use ottla_replica::metadata::TopicKey;
-use ottla_replica::partition::Watermarks;
 
 use super::session::Session;
-use super::{CacheEntry, FINAL_EPOCH, FetchSessions, Plan, Reader, SentState, Target};
+use super::{CacheEntry, FINAL_EPOCH, FetchSessions, Plan, Reader, Target};
 
 /// With fewer partitions, reading all of them is as cheap as a session.
 const PARTITIONS_MIN: usize = 4;
@@ -24,35 +24,7 @@ pub enum Listed {
     /// The result of the plan's target at this index.
     Read(usize),
     /// The partition has not changed since a response found the consumer at its end.
-    Idle(IdleOffsets),
-}
-
-#[derive(Clone, Copy)]
-pub struct IdleOffsets {
-    pub high_watermark: Offset,
-    pub last_stable_offset: Offset,
-    pub log_start_offset: Offset,
-}
-
-impl IdleOffsets {
-    pub(super) fn of(told: Option<SentState>, last_stable_offset: Offset) -> IdleOffsets {
-        debug_assert!(told.is_some(), "only a response makes a partition idle");
-        IdleOffsets {
-            high_watermark: told.map_or(Offset(-1), |told| told.high_watermark),
-            last_stable_offset,
-            log_start_offset: told.map_or(Offset(-1), |told| told.log_start_offset),
-        }
-    }
-}
-
-impl From<Watermarks> for IdleOffsets {
-    fn from(marks: Watermarks) -> IdleOffsets {
-        IdleOffsets {
-            high_watermark: marks.high_watermark,
-            last_stable_offset: marks.last_stable_offset,
-            log_start_offset: marks.log_start_offset,
-        }
-    }
+    Idle(PartitionOffsets),
 }
 
 /// Whether this is the request of a consumer without a session that has enough partitions.

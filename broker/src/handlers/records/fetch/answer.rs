@@ -9,6 +9,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::fetch_view::{FETCH_KEY, FetchRequest};
 use ottla_protocol::fetch_writer::{
     AbortedTransaction, DivergingEpoch, FetchPartitionResponse, FetchResponseHead, FetchWriter,
+    PartitionOffsets,
 };
 use ottla_protocol::leader_hint::CurrentLeader;
 use ottla_replica::partition::PartitionRead;
@@ -20,7 +21,7 @@ use crate::broker::Broker;
 use crate::handlers::records::hosted;
 use crate::observe::traces::trace::Trace;
 use crate::request::context::RequestContext;
-use crate::request::fetch_session::implicit::{IdleOffsets, Listed};
+use crate::request::fetch_session::implicit::Listed;
 use crate::request::fetch_session::{Plan, Target};
 use crate::request::reply::{Answer, CloseReason};
 
@@ -155,7 +156,7 @@ impl Writer {
         was_cold: bool,
     ) -> FetchWriter<RecordData> {
         let mut writer = self.begin(plan, plan.listed_topics.len());
-        writer.reserve(plan.listed_topics.iter().sum());
+        let empty = writer.prepare_empty(plan.listed_topics.iter().sum(), self.read_committed);
         let (mut counts, mut left) = (plan.listed_topics.iter(), 0);
         plan.for_each_listed(|target, listed| {
             if left == 0 {
@@ -171,15 +172,12 @@ impl Writer {
                 Listed::Idle(last) => {
                     let late = target.hosted.as_ref().filter(|_| was_cold);
                     let current = late.and_then(|partition| partition.marks().ok());
-                    let offsets = current.map_or(last, IdleOffsets::from);
-                    let response = FetchPartitionResponse {
-                        high_watermark: offsets.high_watermark,
-                        last_stable_offset: offsets.last_stable_offset,
-                        log_start_offset: offsets.log_start_offset,
-                        aborted_transactions: self.read_committed.then_some(&[]),
-                        ..FetchPartitionResponse::failed(target.partition, ErrorCode::NONE)
-                    };
-                    writer.partition(&response, []);
+                    let offsets = current.map_or(last, |marks| PartitionOffsets {
+                        high_watermark: marks.high_watermark,
+                        last_stable_offset: marks.last_stable_offset,
+                        log_start_offset: marks.log_start_offset,
+                    });
+                    writer.empty_partition(&empty, target.partition, offsets);
                 }
             }
         });

@@ -3,10 +3,12 @@
 //! answered.
 
 use ottla_protocol::fetch_view::FetchPartition;
+use ottla_protocol::fetch_writer::PartitionOffsets;
+use ottla_protocol::types::Offset;
 use ottla_replica::metadata::TopicKey;
 
 use super::Session;
-use crate::request::fetch_session::implicit::{IdleOffsets, Listed};
+use crate::request::fetch_session::implicit::Listed;
 use crate::request::fetch_session::{Asked, Reader, Target};
 
 #[derive(Default)]
@@ -103,7 +105,11 @@ impl Session {
             let read = order.next_if(|index| targets[*index].slot == target.slot);
             let listed = match read {
                 Some(index) => Listed::Read(index),
-                None => Listed::Idle(IdleOffsets::of(target.told, entry.last_stable_offset)),
+                None => Listed::Idle(PartitionOffsets {
+                    high_watermark: target.told.map_or(Offset(-1), |it| it.high_watermark),
+                    last_stable_offset: entry.last_stable_offset,
+                    log_start_offset: target.told.map_or(Offset(-1), |it| it.log_start_offset),
+                }),
             };
             visit(target, listed);
         }
