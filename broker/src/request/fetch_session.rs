@@ -119,9 +119,9 @@ pub struct Reader {
     pub allows_follower: bool,
     /// Set if the topics are authorized one by one.
     pub rights: Option<Rights>,
-    /// Whether this is a consumer and the broker's lease has lapsed. A partition may then begin to
-    /// refuse reads at any time.
-    pub lacks_lease: bool,
+    /// Whether this is a consumer, and the broker's lease has lapsed or a disk is stalled. A
+    /// partition may then begin to refuse reads without announcing a change.
+    pub may_be_refused: bool,
 }
 
 /// The inputs of a fetch's authorization.
@@ -162,7 +162,7 @@ impl Reader {
         has_same_rights
             && self.is_same_kind(previous)
             && self.allows_follower == previous.allows_follower
-            && !self.lacks_lease
+            && !self.may_be_refused
     }
 }
 

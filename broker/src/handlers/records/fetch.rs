@@ -86,14 +86,30 @@ pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
         rights: guard.as_ref().and_then(|(readable, requester)| {
             authorize::records::rights(requester, *readable, topics_version)
         }),
-        lacks_lease: follower.is_none() && !ctx.broker.replicas.lease.holds(ctx.now),
+        may_be_refused: follower.is_none() && may_refuse_consumers(ctx),
     };
     if let Some(tag) = request.stream.as_ref().filter(|_| continues_stream) {
         let asked = translate(ctx, &request, &body, reader);
         return credit::handle(ctx, &request, tag, asked, writer);
     }
     let logs = ctx.broker.logs();
-    let plan = match plan(ctx, &request, &body, reader) {
+    let rack_brokers = match allows_follower && !request.is_verbatim {
+        true => brokers_in_rack(ctx, request.rack_id(&body)),
+        false => Vec::new(),
+    };
+    // A follower can become suitable for a redirect while its partition is idle.
+    let may_be_implicit = rack_brokers.is_empty() && implicit::is_wanted(&request);
+    let implicit = may_be_implicit.then(|| plan_implicit(ctx, &request, &body, &reader));
+    let plan = implicit.flatten().map_or_else(
+        || {
+            let asked = translate(ctx, &request, &body, reader);
+            let random = || logs.rng.lock().random();
+            logs.sessions
+                .plan(&request, ctx.version, asked, ctx.now, random)
+        },
+        Ok,
+    );
+    let plan = match plan {
         Ok(plan) => plan,
         Err(error) => return Reply::Now(writer.refuse(error)),
     };
@@ -108,9 +124,7 @@ pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
         pass.reports_commits = is_rack_aware && pass.plan.incremental;
     } else if allows_follower {
         pass.allows_follower = true;
-        if !request.is_verbatim {
-            pass.rack_brokers = brokers_in_rack(ctx, request.rack_id(&body));
-        }
+        pass.rack_brokers = rack_brokers;
     }
     if let Some((readable, requester)) = guard {
         pass.refuse(authorize::records::unreadable(
@@ -134,25 +148,37 @@ pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
     long_poll::park(ctx, pass, cold, writer, min_bytes, max_wait_ms)
 }
 
-/// Determines which partitions a request reads. An error applies to the whole request.
-fn plan(
+fn may_refuse_consumers(ctx: &RequestContext<'_>) -> bool {
+    let replicas = &ctx.broker.replicas;
+    !replicas.lease.holds(ctx.now) || replicas.log_dirs.iter().any(|dir| dir.hang.hangs())
+}
+
+/// Plans a request with the connection's implicit session. All its partitions must be on this
+/// broker, which bounds the memory that the session keeps.
+fn plan_implicit(
     ctx: &RequestContext<'_>,
     request: &FetchRequest,
     body: &[u8],
-    reader: Reader,
-) -> Result<Plan, ErrorCode> {
+    reader: &Reader,
+) -> Option<Plan> {
     let logs = ctx.broker.logs();
-    let sessions = logs.sessions;
-    if implicit::is_wanted(request) {
-        let listed = |it| (hosted::topic_key(ctx, it, body), request.partitions(it));
-        let topics = Vec::from_iter(request.topics().iter().map(listed));
-        if let Some(plan) = sessions.plan_implicit(ctx.connection, &topics, &reader, ctx.now) {
-            return Ok(plan);
+    let mut topics = Vec::with_capacity(request.topics().len());
+    for topic in request.topics() {
+        let (key, asked) = (
+            hosted::topic_key(ctx, topic, body),
+            request.partitions(topic),
+        );
+        let hosted = hosted::topic(&logs, &key)?;
+        if asked
+            .iter()
+            .any(|it| hosted.partition(it.partition).is_none())
+        {
+            return None;
         }
+        topics.push((key, asked));
     }
-    let asked = translate(ctx, request, body, reader);
-    let random = || logs.rng.lock().random();
-    sessions.plan(request, ctx.version, asked, ctx.now, random)
+    logs.sessions
+        .plan_implicit(ctx.connection, &topics, reader, ctx.now)
 }
 
 /// Identifies the follower that sent a replica fetch. It must be another broker of this cluster and

@@ -60,7 +60,7 @@ impl World {
                 isolation: Isolation::ReadUncommitted,
                 allows_follower: false,
                 rights: None,
-                lacks_lease: false,
+                may_be_refused: false,
             },
         };
         self.sessions

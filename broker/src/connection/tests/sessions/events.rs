@@ -1,6 +1,7 @@
 //! Tests of the rarer events that must reach a partition which no request of a session visits.
 
 use std::task::Waker;
+use std::time::Duration;
 
 use super::*;
 
@@ -27,6 +28,17 @@ fn a_leader_that_may_have_been_replaced_sends_an_idle_consumer_away() {
     client.wire.world.broker.replicas.lease.set_stalled(false);
     assert_eq!(client.fetch(&[]), [(0, 0, 0, false), (1, 0, 0, false)]);
     assert_eq!(client.visits(|client| drop(client.fetch(&[]))), 0);
+}
+
+#[test]
+fn an_idle_partition_whose_lock_a_stalled_disk_holds_sends_its_consumer_away() {
+    let mut client = consumer(2, &[]);
+    let partition = client.wire.world.partition("s", 1);
+    partition.log_dir().hang.bound(1, Duration::from_millis(20));
+    partition.with_lock(|| {
+        assert!(partition.marks().is_err());
+        assert_eq!(client.fetch(&[]), [(1, 56, -1, false)]);
+    });
 }
 
 #[test]

@@ -48,8 +48,7 @@ fn the_responses_equal_those_of_a_fetch_that_reads_all_partitions() {
     const PARTITIONS: i32 = 8;
     for seed in 0..20 {
         let mut rng = StdRng::seed_from_u64(seed);
-        // The last listed partition does not exist.
-        let (mut client, mut listed) = (consumer(PARTITIONS, &[]), at_start(PARTITIONS + 1));
+        let (mut client, mut listed) = (consumer(PARTITIONS, &[]), at_start(PARTITIONS));
         let (mut isolation, mut oracle_id) = (0, 0);
         for step in 0..150 {
             let (partition, at) = (
@@ -71,6 +70,7 @@ fn the_responses_equal_those_of_a_fetch_that_reads_all_partitions() {
             }
             let mut asked = listed.clone();
             asked.extend(rng.random_bool(0.03).then(|| listed[0]));
+            asked.extend(rng.random_bool(0.03).then_some((PARTITIONS, 0)));
             let max_bytes = if rng.random_bool(0.3) { 1 } else { 1 << 20 };
             let request = client.full_request(&asked).with_max_bytes(max_bytes);
             let request = request.with_isolation_level(isolation);
@@ -118,6 +118,16 @@ fn idle_partitions_without_a_session_report_their_deletion() {
         client.call(&request),
         [0, 1, 2, 3].map(|at| (at, 100, -1, false))
     );
+}
+
+#[test]
+fn a_request_for_a_partition_that_does_not_exist_leaves_no_session() {
+    let mut client = consumer(4, &[]);
+    client.session_epoch = -1;
+    client.fetch(&[]);
+    let request = client.full_request(&at_start(5));
+    assert_eq!(client.call(&request)[4], (4, 3, -1, false));
+    assert!(!client.wire.world.partition("s", 0).is_watched());
 }
 
 #[test]

@@ -35,6 +35,9 @@ use of_view::{Awaited, Look};
 /// into memory.
 const VIEWED_BYTES_MAX: u32 = 8 << 20;
 
+/// The files that a response may pin even while slow clients hold all others.
+const FILES_MIN: usize = 8;
+
 /// The read result for one fetch target.
 pub(super) enum Found {
     NotRead,
@@ -307,11 +310,11 @@ impl FetchState {
     }
 
     /// Counts the file ranges of a result, and ends the response if it has its share of the files.
-    /// The share is half of what the other responses have left, but at least one result. The
-    /// remaining targets get no records, and come first in their session's next response.
+    /// The share is half of what the other responses have left, but at least [`FILES_MIN`]. The
+    /// remaining targets get no records, as if the byte limit had been reached.
     fn note_files(&mut self, count: usize, pins_left: usize) {
         self.file_count += count;
-        if self.file_count >= pins_left {
+        if self.file_count >= pins_left.max(FILES_MIN) {
             self.max_bytes = 0;
             self.urgent = true;
         }
