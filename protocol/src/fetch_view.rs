@@ -100,10 +100,6 @@ pub struct FetchPartition {
     /// Set by followers, -1 otherwise; from version 5.
     pub log_start_offset: Offset,
     pub partition_max_bytes: i32,
-    /// Zero if not given; from version 17.
-    pub replica_directory_id: uuid::Uuid,
-    /// `i64::MAX` if the replica does not send it; from version 18.
-    pub high_watermark: Offset,
 }
 
 impl Default for FetchRequest {
@@ -279,8 +275,6 @@ fn parse_partition(reader: &mut Reader<'_>, version: i16) -> Result<FetchPartiti
         last_fetched_epoch: LeaderEpoch::NONE,
         log_start_offset: Offset(-1),
         partition_max_bytes: 0,
-        replica_directory_id: uuid::Uuid::nil(),
-        high_watermark: Offset(i64::MAX),
     };
     if version >= LEADER_EPOCH_FROM {
         parsed.current_leader_epoch = LeaderEpoch(reader.i32()?);
@@ -293,27 +287,23 @@ fn parse_partition(reader: &mut Reader<'_>, version: i16) -> Result<FetchPartiti
         parsed.log_start_offset = Offset(reader.i64()?);
     }
     parsed.partition_max_bytes = reader.i32()?;
-    if version < FLEXIBLE_FROM || reader.skip_no_tags() {
-        return Ok(parsed);
+    if version >= FLEXIBLE_FROM && !reader.skip_no_tags() {
+        check_partition_tags(reader, version)?;
     }
-    with_partition_tags(parsed, reader, version)
+    Ok(parsed)
 }
 
+/// Skips a replica's directory id and high watermark, which the broker does not use.
 #[inline(never)]
-fn with_partition_tags(
-    mut parsed: FetchPartition,
-    reader: &mut Reader<'_>,
-    version: i16,
-) -> Result<FetchPartition, DecodeError> {
+fn check_partition_tags(reader: &mut Reader<'_>, version: i16) -> Result<(), DecodeError> {
     reader.tagged_fields(|tag, value| {
         match tag {
             0 if version < DIRECTORY_ID_FROM => return Err(DecodeError::TagVersion { tag }),
             1 if version < HIGH_WATERMARK_FROM => return Err(DecodeError::TagVersion { tag }),
-            0 => parsed.replica_directory_id = value.topic_id()?.0,
-            1 => parsed.high_watermark = Offset(value.i64()?),
+            0 => value.topic_id().map(drop)?,
+            1 => value.i64().map(drop)?,
             _ => return Ok(()),
         }
         value.end_of_tag(tag)
-    })?;
-    Ok(parsed)
+    })
 }

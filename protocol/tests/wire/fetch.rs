@@ -80,8 +80,6 @@ fn compare_topics(ours: &FetchRequest, theirs: &TheirRequest, body: &[u8]) {
             assert_eq!(our.last_fetched_epoch.0, their.last_fetched_epoch);
             assert_eq!(our.log_start_offset.0, their.log_start_offset);
             assert_eq!(our.partition_max_bytes, their.partition_max_bytes);
-            assert_eq!(our.replica_directory_id, their.replica_directory_id);
-            assert_eq!(our.high_watermark.0, their.high_watermark);
         }
     }
     assert_eq!(ours.forgotten().len(), theirs.forgotten_topics_data.len());
