@@ -65,7 +65,7 @@ use crate::hold::Hold;
 use crate::key_order::KeyOrder;
 use crate::lease::Lease;
 use crate::log_dirs::{DirAssignment, LogDir, NoSpace};
-use crate::purgatory::{ProduceWait, Waiter, Watches};
+use crate::purgatory::{ProduceWait, Waiter, Watches, wake_fetches};
 use crate::sync::{AtomicBool, AtomicU8, AtomicU64, Mutex, MutexGuard};
 use chores::{Chores, Listing};
 use isr_check::IsrCheckList;
@@ -351,9 +351,7 @@ impl Effects {
             Some((dir, DiskError::Read(error))) => dir.suspect(&error),
             None => {}
         }
-        for waiter in self.fetches {
-            waiter.fire();
-        }
+        wake_fetches(self.fetches);
         for wait in self.produces {
             wait.complete_one();
         }

@@ -11,6 +11,7 @@
 //! Invariant: code that re-checks a condition calls [`Waiter::rearm`] first, so that no event
 //! during the check is lost.
 
+mod held;
 mod ready_list;
 
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use ottla_storage::lazy::{Empty, Lazy};
 use crate::sync::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize};
 use ready_list::Change;
 
+pub(crate) use held::{HeldWakeUps, wake_fetches};
 pub use ready_list::{Ready, ReadyList};
 
 /// The polling interval for a woken request that must keep waiting. If a partition's lock was

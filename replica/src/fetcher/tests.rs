@@ -2,6 +2,8 @@
 //! are in `broker/src/connection/tests/streams.rs`.
 
 use bytes::Bytes;
+use ottla_controller::record::MetadataRecord;
+use ottla_controller::version::{Level, OTTLA_VERSION};
 use ottla_protocol::batch::{BatchBuilder, RecordBatch};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::fetch_stream::{StreamPosition, StreamRequest};
@@ -25,6 +27,7 @@ use crate::assignments::assignment;
 use crate::clock::Times;
 use crate::following::Key;
 use crate::partition::{LeaderOffsets, Partition};
+use crate::purgatory::{FetchWait, Waiter};
 use crate::testing::TestReplicas;
 use crate::tier_boundary;
 
@@ -82,9 +85,13 @@ fn ask(test: &TestReplicas, fetcher: &mut Fetcher, after_ms: u64) -> Vec<FetchRe
 
 /// Gives the fetcher a response for t-0, and returns the lost partitions.
 fn answer(test: &TestReplicas, fetcher: &mut Fetcher, data: PartitionData) -> Vec<Key> {
+    answer_all(test, fetcher, vec![data])
+}
+
+fn answer_all(test: &TestReplicas, fetcher: &mut Fetcher, all: Vec<PartitionData>) -> Vec<Key> {
     let topic = FetchableTopicResponse::default()
         .with_topic_id(test.topic_id("t"))
-        .with_partitions(vec![data]);
+        .with_partitions(all);
     let response = FetchResponse::default()
         .with_session_id(1)
         .with_responses(vec![topic]);
@@ -153,6 +160,84 @@ fn a_leader_that_does_not_confirm_the_stream_gets_one_fetch_after_each_sync() {
     let requests = ask(&test, &mut fetcher, 0);
     assert_eq!(offsets(&requests), (vec![1], vec![]));
     assert!(requests.len() == 1 && stream_of(&requests[0]).is_none());
+}
+
+#[test]
+fn a_stream_is_offered_only_from_its_feature_level() {
+    let test = TestReplicas::with_config(&[]);
+    let finalize = |level: Level| {
+        test.apply_records(&[MetadataRecord::Feature {
+            name: OTTLA_VERSION.into(),
+            level: level.0,
+            epoch: 9,
+        }]);
+    };
+    finalize(Level::JOURNAL);
+    test.create_topic("t", 1);
+    follow(&test, 0, EPOCH);
+    let mut fetcher = new_fetcher(0);
+    assert!(stream_of(&ask(&test, &mut fetcher, 0)[0]).is_none());
+    answer(&test, &mut fetcher, PartitionData::default());
+    finalize(Level::STREAMS);
+    assert!(stream_of(&ask(&test, &mut fetcher, 0)[0]).is_some());
+}
+
+#[test]
+fn a_response_starts_one_commit_however_soon_the_journal_runs() {
+    let test = TestReplicas::with_config(&[]);
+    test.create_topic("t", 8);
+    let all = Vec::from_iter((0..8).map(|index| follow(&test, index, EPOCH)));
+    let mut fetcher = new_fetcher(0);
+    ask(&test, &mut fetcher, 0);
+    answer(&test, &mut fetcher, streamed(0, 0));
+    test.settle();
+    ask(&test, &mut fetcher, 0);
+    // The first partition's new high watermark wakes a consumer, which lets the flusher run.
+    let flush = Arc::clone(&test.replicas.flush);
+    let signal = ConnectionSignal::new(move || while flush.run_one() {});
+    let wait = FetchWait::new(Waiter::new(&signal), 1);
+    all[0].watch(&wait, all[0].changes());
+    let first = streamed(0, 1).with_high_watermark(1);
+    let others = (1..8).map(|index| streamed(0, 0).with_partition_index(index));
+    let syncs = || test.replicas.metrics.snapshot().flushes.count();
+    let before = syncs();
+    answer_all(
+        &test,
+        &mut fetcher,
+        Vec::from_iter([first].into_iter().chain(others)),
+    );
+    assert!(wait.waiter().fired());
+    assert_eq!(syncs() - before, 1);
+    let (_, reported) = offsets(&ask(&test, &mut fetcher, 0));
+    assert_eq!(reported, [2, 1, 1, 1, 1, 1, 1, 1]);
+}
+
+#[test]
+fn a_truncation_discards_the_window_and_the_pending_report() {
+    let test = TestReplicas::with_config(&[]);
+    let (partition, mut fetcher) = following(&test, EPOCH);
+    answer(&test, &mut fetcher, streamed(0, 0));
+    ask(&test, &mut fetcher, 0);
+    answer(&test, &mut fetcher, streamed(0, 1));
+    let end_of_epoch = EpochEndOffset::default()
+        .with_epoch(EPOCH.0)
+        .with_end_offset(1);
+    let diverging = streamed(0, 2)
+        .with_records(None)
+        .with_diverging_epoch(end_of_epoch);
+    answer(&test, &mut fetcher, diverging);
+    assert_eq!(end(&partition), 1);
+    test.settle();
+    let requests = ask(&test, &mut fetcher, 200);
+    assert_eq!(offsets(&requests), (vec![1], vec![]));
+    answer(&test, &mut fetcher, streamed(0, 1));
+    assert_eq!(
+        end(&partition),
+        1,
+        "the response belongs to the old listing"
+    );
+    answer(&test, &mut fetcher, streamed(requests[0].session_epoch, 1));
+    assert_eq!(end(&partition), 2);
 }
 
 #[test]

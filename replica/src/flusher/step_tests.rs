@@ -9,6 +9,7 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use super::*;
 use crate::clock::Times;
 use crate::partition::Assignment;
+use crate::purgatory::{ConnectionSignal, FetchWait, Waiter};
 use crate::task::{Executor, Helper, Task};
 use crate::testing::{TestReplicas, run_at};
 
@@ -87,6 +88,31 @@ fn a_request_to_eight_partitions_waits_for_one_sync() {
     assert_eq!(step(&test), 1);
     assert_eq!(committed(&test, "t", 8), 8);
     assert_eq!(test.replicas.metrics.snapshot().flushes.count(), before + 1);
+}
+
+#[test]
+fn a_follower_and_a_consumer_are_woken_after_the_last_partition() {
+    let test = broker(&[]);
+    let last = test.partition("t", 7);
+    let seen = Arc::new(Mutex::new(Vec::new()));
+    let wait = || {
+        let (last, seen) = (Arc::clone(&last), Arc::clone(&seen));
+        let signal = ConnectionSignal::new(move || {
+            let marks = last.marks().unwrap();
+            let offsets = (marks.log_end_offset.0, marks.high_watermark.0);
+            seen.lock().push(offsets);
+        });
+        FetchWait::new(Waiter::new(&signal), 1)
+    };
+    let first = test.partition("t", 0);
+    first.watch_appends(&wait(), first.changes_for_followers());
+    first.watch(&wait(), first.changes());
+    let request = Submission::begin();
+    (0..8).for_each(|index| write(&test, "t", index, SMALL));
+    drop(request);
+    assert_eq!(*seen.lock(), [(1, 0)]);
+    assert_eq!(step(&test), 1);
+    assert_eq!(*seen.lock(), [(1, 0), (1, 1)]);
 }
 
 #[test]

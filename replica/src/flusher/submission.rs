@@ -6,12 +6,12 @@
 //! once.
 
 use std::cell::RefCell;
-use std::marker::PhantomData;
 use std::sync::Arc;
 
 use super::DirQueue;
 use super::journal::DueFlush;
 use crate::log_dirs::LogDir;
+use crate::purgatory::HeldWakeUps;
 
 thread_local! {
     static COLLECTED: RefCell<Collected> = RefCell::default();
@@ -31,21 +31,21 @@ struct DirFlushes {
 
 /// While this guard lives, the flushes that its thread passes to
 /// [`FlushQueue::arrange`](super::FlushQueue::arrange) start no commit. Dropping the outermost
-/// guard submits them together.
+/// guard submits them together, and then wakes the fetches that wait for the changed partitions.
 ///
 /// Write `let _submission = Submission::begin();` before the appends of a request or of a fetch
 /// response. The thread must drop the guard before it waits for a flush or for the network.
 #[must_use = "the flushes are submitted when the guard is dropped"]
 pub struct Submission {
-    /// The guard must stay on the thread that has the collection.
-    not_send: PhantomData<*const ()>,
+    /// It also keeps the guard on the thread that has the collection.
+    _wake_ups: HeldWakeUps,
 }
 
 impl Submission {
     pub fn begin() -> Submission {
         COLLECTED.with_borrow_mut(|collected| collected.guards += 1);
         Submission {
-            not_send: PhantomData,
+            _wake_ups: HeldWakeUps::begin(),
         }
     }
 }

@@ -10,7 +10,7 @@ fn a_request_starts_one_commit_however_soon_the_journal_runs() {
     let world = Arc::clone(&producer.world);
     world.create_topic("synced", 8);
     world.configure("synced", "ottla.durability", "commit");
-    // A waiting fetch of `t` is woken in the middle of the request, and lets the flusher run there.
+    // The wake-up of a fetch of `t` lets the flusher run. It must not come in mid-request.
     let flush = Arc::clone(&world.replicas.flush);
     let wakeups = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&wakeups);
