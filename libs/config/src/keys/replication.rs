@@ -47,8 +47,8 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "replica.fetch.max.bytes",
         "1048576",
-        "Maximum bytes that a follower fetches per partition. A larger batch is still returned \
-         whole.",
+        "Maximum bytes that a follower fetches per partition and response. A larger batch is \
+         still returned whole.",
     )
     .at_least(0)
     .sets(|c, v| c.replication.fetch_max_bytes = v.integer().unsigned_abs()),
