@@ -24,6 +24,11 @@ const LATE_MAX: Duration = Duration::from_secs(120);
 pub(super) trait Clients {
     /// Runs one load, and returns each record's latency in milliseconds, in the order of sending.
     fn load(&mut self, records: u32, partitions: u32) -> Result<Vec<f64>>;
+
+    /// Returns how many records arrived a second time during the last load.
+    fn repeats(&self) -> u32 {
+        0
+    }
 }
 
 pub(super) struct Java(Child);
@@ -71,6 +76,9 @@ pub(super) struct Librdkafka {
     consumer: BaseConsumer,
     topic: String,
     rate: u32,
+    /// The number of records of the earlier loads.
+    sent: u32,
+    repeats: u32,
 }
 
 impl Librdkafka {
@@ -91,6 +99,8 @@ impl Librdkafka {
             consumer,
             topic: topic.to_owned(),
             rate,
+            sent: 0,
+            repeats: 0,
         })
     }
 
@@ -102,7 +112,7 @@ impl Librdkafka {
         let mut value = [0_u8; 1000];
         StdRng::seed_from_u64(1).fill_bytes(&mut value);
         for number in 0..records {
-            value[..4].copy_from_slice(&number.to_be_bytes());
+            value[..4].copy_from_slice(&(self.sent + number).to_be_bytes());
             let record = BaseRecord::<'_, str, [u8]>::to(&self.topic).payload(&value[..]);
             let record = record.partition((number % partitions) as i32);
             std::thread::sleep(
@@ -114,7 +124,8 @@ impl Librdkafka {
         Ok(())
     }
 
-    fn receive(&self, began: Instant, records: u32) -> Result<Vec<f64>> {
+    fn receive(&self, began: Instant, records: u32) -> Result<(Vec<f64>, u32)> {
+        let mut repeats = 0;
         let (mut late_ms, mut received) = (vec![None::<f64>; records as usize], 0);
         while received < records {
             let is_in_time = Instant::now() < self.due(began, records) + LATE_MAX;
@@ -129,24 +140,32 @@ impl Librdkafka {
             };
             let number = record.payload().and_then(<[u8]>::first_chunk);
             let number = u32::from_be_bytes(*number.context("a record is too short")?);
-            let slot = late_ms
-                .get_mut(number as usize)
-                .filter(|slot| slot.is_none());
-            let slot = slot.with_context(|| format!("record {number} was received twice"))?;
+            let number = number.wrapping_sub(self.sent);
+            // With librdkafka's defaults, a retry or a rebalance may deliver a record again.
+            let Some(slot @ None) = late_ms.get_mut(number as usize) else {
+                repeats += 1;
+                continue;
+            };
             *slot = Some(self.due(began, number).elapsed().as_secs_f64() * 1e3);
             received += 1;
         }
-        Ok(late_ms.into_iter().flatten().collect())
+        Ok((late_ms.into_iter().flatten().collect(), repeats))
     }
 }
 
 impl Clients for Librdkafka {
     fn load(&mut self, records: u32, partitions: u32) -> Result<Vec<f64>> {
         let (clients, began) = (&*self, Instant::now());
-        std::thread::scope(|scope| {
+        let (late_ms, repeats) = std::thread::scope(|scope| {
             let sender = scope.spawn(move || clients.send(began, records, partitions));
             let received = clients.receive(began, records);
             crate::joined(sender).and(received)
-        })
+        })?;
+        (self.sent, self.repeats) = (self.sent + records, repeats);
+        Ok(late_ms)
+    }
+
+    fn repeats(&self) -> u32 {
+        self.repeats
     }
 }

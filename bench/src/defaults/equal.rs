@@ -104,6 +104,10 @@ fn measure_one(
     if !is_sustained(&late_ms) {
         section.behind.insert(side.to_owned());
     }
+    if clients.repeats() > 0 {
+        let name = format!("{side}: records that arrived again, in loads that had any");
+        section.note(&name, clients.repeats().into());
+    }
     late_ms.sort_by(f64::total_cmp);
     let percentile = |rank: usize| late_ms[late_ms.len() * rank / 100];
     for (name, value) in [
