@@ -56,7 +56,8 @@ pub struct Plan {
     /// Loads on each side
     #[arg(long, default_value_t = PAIRS, value_parser = clap::value_parser!(u32).range(1..))]
     pairs: u32,
-    /// Records a second of the equal load [default: 1000 on one broker, 100 on three]
+    /// Records a second of the equal load [default: 1000 on one broker; on three, 100 with Java
+    /// and 25 with librdkafka]
     #[arg(long, value_parser = clap::value_parser!(u32).range(10..=50_000))]
     rate: Option<u32>,
     /// Warm-up seconds for Kafka before each part; twice as long for three brokers

@@ -33,7 +33,9 @@ pub(super) fn measure(run: &mut Run<'_>, sides: &mut Vec<Brokers>) -> Result<()>
     let (part, partitions) = (run.section.part, run.section.partitions);
     let (count, rate, brokers) = match part.brokers() {
         1 => (1, 1000, "One broker"),
-        count => (count, 100, "Three brokers"),
+        count if part.uses_java() => (count, 100, "Three brokers"),
+        // librdkafka sends one request per partition, and Kafka falls behind at 100 a second.
+        count => (count, 25, "Three brokers"),
     };
     let load = Load {
         rate: run.plan.rate.unwrap_or(rate),
