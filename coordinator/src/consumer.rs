@@ -81,6 +81,13 @@ impl<'a> GroupContext<'a> {
         }
     }
 
+    /// Hashes the inputs of a consumer group's assignment that do not come from its members: the
+    /// topics `names` and the broker's assignors. With the default assignors it is Kafka's hash.
+    fn assignment_hash<'n>(&mut self, names: impl Iterator<Item = &'n str>) -> i64 {
+        self.hashes.of_group(self.topics, names)
+            ^ assignor::Assignor::fingerprint(&self.limits.consumer)
+    }
+
     pub(crate) fn session_timeout_ms(&self) -> i32 {
         let configured = self.config.consumer.session_timeout_ms;
         configured.unwrap_or(self.limits.consumer.session_timeout_ms)

@@ -53,6 +53,13 @@ impl Assignor {
         Assignor::all(limits).next().unwrap_or(Assignor::Uniform)
     }
 
+    /// Returns a number that differs between configurations that can prefer different assignors.
+    pub(super) fn fingerprint(limits: &ConsumerLimits) -> i64 {
+        let default = Assignor::default_of(limits);
+        let is_only = Assignor::all(limits).all(|assignor| assignor == default);
+        2 * default as i64 + i64::from(is_only)
+    }
+
     /// Returns the assignor that most members request, or the default if no member requests one.
     pub(super) fn preferred(asked: &BTreeMap<String, usize>, limits: &ConsumerLimits) -> Assignor {
         let votes = |assignor: &Assignor| asked.get(assignor.name()).copied().unwrap_or(0);

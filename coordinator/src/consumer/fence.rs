@@ -94,7 +94,7 @@ impl ConsumerGroup {
                 || subscribers.regexes > gone_of(&matched, name)
         });
         let names = still_read.map(|(name, _)| name.as_str());
-        let hash = group_context.hashes.of_group(group_context.topics, names);
+        let hash = group_context.assignment_hash(names);
         let epoch = self.epoch.saturating_add(1);
         records.push(ConsumerRecord::group_epoch(epoch, hash));
         if members.len() == self.members.len() {

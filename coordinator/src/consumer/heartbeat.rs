@@ -34,7 +34,7 @@ impl ConsumerGroup {
         request: &ConsumerHeartbeat,
         member_id: &str,
     ) -> Result<Plan, Refusal> {
-        self.check_size(group_context.limits.consumer.max_size, member_id)?;
+        self.check_size(group_context, member_id, request.instance_id.as_deref())?;
         let mut draft = match &request.instance_id {
             None => self.dynamic_draft(request, member_id)?,
             Some(instance_id) => self.static_draft(request, member_id, instance_id)?,
@@ -58,8 +58,18 @@ impl ConsumerGroup {
         Ok(draft.plan(group_context, request, moved))
     }
 
-    pub(super) fn check_size(&self, max_size: usize, member_id: &str) -> Result<(), Refusal> {
-        if self.members.len() < max_size || self.has_member(member_id) {
+    /// A full group still admits its members, and a static member under a new member id.
+    pub(super) fn check_size(
+        &self,
+        group_context: &GroupContext<'_>,
+        member_id: &str,
+        instance_id: Option<&str>,
+    ) -> Result<(), Refusal> {
+        let max_size = group_context.limits.consumer.max_size;
+        if self.members.len() < max_size
+            || self.has_member(member_id)
+            || instance_id.is_some_and(|id| self.static_member(id).is_some())
+        {
             return Ok(());
         }
         let message =
@@ -206,7 +216,8 @@ impl Member {
         if request.rebalance_timeout_ms != -1 {
             self.rebalance_timeout_ms = request.rebalance_timeout_ms;
         }
-        if request.server_assignor.is_some() {
+        // A joining member sends all its settings, so there no assignor means the default.
+        if request.server_assignor.is_some() || request.member_epoch == 0 {
             self.assignor.clone_from(&request.server_assignor);
         }
         if let Some(names) = &request.subscribed_topic_names {

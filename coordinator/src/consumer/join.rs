@@ -9,6 +9,7 @@ use super::reconcile::Goal;
 use super::subscribe::{Draft, RegexChange};
 use super::{ConsumerGroup, GroupContext};
 use crate::command::{JoinGroup, JoinReply, TopicPartitions};
+use crate::context::MigrationPolicy;
 use crate::records::{ClassicValue, ConsumerRecord};
 use crate::timers::Timers;
 use crate::topics::Topics;
@@ -43,7 +44,10 @@ impl ConsumerGroup {
         request: &JoinGroup,
         member_id: &str,
     ) -> Result<JoinPlan, ErrorCode> {
-        self.check_size(group_context.limits.consumer.max_size, member_id)
+        if group_context.limits.consumer.migration_policy == MigrationPolicy::Disabled {
+            return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
+        }
+        self.check_size(group_context, member_id, request.instance_id.as_deref())
             .map_err(|refusal| refusal.error)?;
         let subscription = self.check_protocols(request)?;
         if request.requires_known_member_id

@@ -69,7 +69,7 @@ impl ConsumerGroup {
             ));
         }
         let names = group.index.topics.keys().map(String::as_str);
-        let hash = group_context.hashes.of_group(group_context.topics, names);
+        let hash = group_context.assignment_hash(names);
         let epoch = ConsumerRecord::group_epoch(classic.generation(), hash);
         group.apply(&epoch);
         records.push(epoch);

@@ -161,9 +161,7 @@ impl ConsumerGroup {
             .into_iter()
             .filter_map(|regex| self.resolved.get(regex));
         names.extend(known.flat_map(|value| &value.topics).map(String::as_str));
-        let hash = group_context
-            .hashes
-            .of_group(group_context.topics, names.into_iter());
+        let hash = group_context.assignment_hash(names.into_iter());
         if changed || hash != self.metadata_hash {
             let epoch = self.epoch.saturating_add(1);
             records.push(ConsumerRecord::group_epoch(epoch, hash));

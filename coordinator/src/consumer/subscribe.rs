@@ -86,18 +86,17 @@ impl<'g> Draft<'g> {
         Ok(change)
     }
 
-    /// Bumps the group epoch if `bump` is set or the metadata hash has changed. Without `bump`, the
-    /// hash is recomputed only if the metadata version has changed.
+    /// Bumps the group epoch if `bump` is set or another input of the assignment has changed.
+    /// Otherwise the metadata hash is recomputed only if the metadata version has changed.
     pub(super) fn put_epoch(&mut self, group_context: &mut GroupContext<'_>, bump: bool) {
+        let bump = bump || self.changes_assignor_input(group_context);
         let version = group_context.topics.version();
         if !bump && self.group.seen_topics == Some(version) {
             return;
         }
         self.compared = true;
         let names = self.subscribed();
-        let hash = group_context
-            .hashes
-            .of_group(group_context.topics, names.into_iter());
+        let hash = group_context.assignment_hash(names.into_iter());
         if bump || hash != self.group.metadata_hash {
             self.epoch = self.group.epoch.saturating_add(1);
             self.records

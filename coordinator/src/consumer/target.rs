@@ -48,15 +48,7 @@ impl Draft<'_> {
         if group.target_epoch >= self.epoch || delay_ms > 0 {
             return (group.target_epoch, group.target_of(&self.member));
         }
-        let mut asked = group.index.assignors.clone();
-        if let Some(name) = self.base.assignor.as_deref().filter(|_| self.is_counted()) {
-            decrement(&mut asked, name);
-        }
-        if let Some(name) = self.member.assignor.clone() {
-            increment(&mut asked, name);
-        }
-        let assignor = Assignor::preferred(&asked, &group_context.limits.consumer);
-        let targets = self.assign(assignor, group_context.topics);
+        let targets = self.assign(self.assignor(group_context), group_context.topics);
         let mut mine = Target::new();
         for (member_id, target) in targets {
             if *member_id == *self.member.id {
@@ -71,6 +63,27 @@ impl Draft<'_> {
         let record = ConsumerRecord::target_epoch(self.epoch, group_context.now_ms);
         self.records.push(record);
         (self.epoch, mine)
+    }
+
+    /// Returns the assignor that the group prefers after the command.
+    fn assignor(&self, group_context: &GroupContext<'_>) -> Assignor {
+        let mut asked = self.group.index.assignors.clone();
+        if let Some(name) = self.base.assignor.as_deref().filter(|_| self.is_counted()) {
+            decrement(&mut asked, name);
+        }
+        if let Some(name) = self.member.assignor.clone() {
+            increment(&mut asked, name);
+        }
+        Assignor::preferred(&asked, &group_context.limits.consumer)
+    }
+
+    /// Whether the command changes an input of the assignment other than the subscriptions: the
+    /// group's assignor, or an instance id, by which the range assignor orders the members.
+    pub(super) fn changes_assignor_input(&self, group_context: &GroupContext<'_>) -> bool {
+        let before =
+            || Assignor::preferred(&self.group.index.assignors, &group_context.limits.consumer);
+        (self.member.assignor != self.base.assignor && self.assignor(group_context) != before())
+            || (self.member.instance_id != self.base.instance_id && self.is_counted())
     }
 
     /// Returns true if the group's index includes the member in its state before the command.
