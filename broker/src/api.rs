@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::BytesMut;
+use ottla_config::{Config, ListenerName};
 use ottla_protocol::error::DecodeError;
 use ottla_protocol::header::RequestHeader;
 use ottla_protocol::messages::{self, ApiVersionsRequest, Request};
@@ -60,6 +61,8 @@ pub struct Api {
     /// The versions advertised in ApiVersions. Wider than `serve` only where old clients need to
     /// see a minimum version of 0 (Produce, JoinGroup).
     pub advertise: Versions,
+    /// Whether the controller listener serves it too (KIP-919).
+    is_on_controllers: bool,
     rights: &'static [Right],
     run: Run,
 }
@@ -88,6 +91,7 @@ impl Api {
             name,
             serve,
             advertise: serve,
+            is_on_controllers: false,
             rights,
             run,
         }
@@ -96,6 +100,17 @@ impl Api {
     const fn advertise(self, advertise: Versions) -> Api {
         assert!(advertise.min <= self.serve.min && advertise.max <= self.serve.max);
         Api { advertise, ..self }
+    }
+
+    const fn on_controllers(self) -> Api {
+        Api {
+            is_on_controllers: true,
+            ..self
+        }
+    }
+
+    pub(crate) fn is_served_on(&self, listener: &ListenerName, config: &Config) -> bool {
+        self.is_on_controllers || !config.is_controller_listener(listener)
     }
 }
 
@@ -162,10 +177,10 @@ pub const APIS: &[Api] = &[
     row!(SyncGroupRequest, 0 - 5, groups => groups::sync_group::handle),
     row!(DescribeGroupsRequest, 0 - 6, groups => groups::describe_groups::handle),
     row!(ListGroupsRequest, 0 - 5, groups => groups::list_groups::handle),
-    row!(SaslHandshakeRequest, 0 - 1, cluster => security::sasl::handshake),
-    row!(ApiVersionsRequest, 0 - 5, cluster => cluster::api_versions::handle),
-    row!(CreateTopicsRequest, 2 - 7, topics => topics::create_topics::handle),
-    row!(DeleteTopicsRequest, 1 - 6, topics => topics::delete_topics::handle),
+    row!(SaslHandshakeRequest, 0 - 1, cluster => security::sasl::handshake).on_controllers(),
+    row!(ApiVersionsRequest, 0 - 5, cluster => cluster::api_versions::handle).on_controllers(),
+    row!(CreateTopicsRequest, 2 - 7, topics => topics::create_topics::handle).on_controllers(),
+    row!(DeleteTopicsRequest, 1 - 6, topics => topics::delete_topics::handle).on_controllers(),
     row!(DeleteRecordsRequest, 0 - 2, logs => records::delete_records::handle),
     row!(InitProducerIdRequest, 0 - 5, producers => records::init_producer_id::handle),
     row!(OffsetForLeaderEpochRequest, 2 - 4, logs => records::offset_for_leader_epoch::handle),
@@ -174,43 +189,59 @@ pub const APIS: &[Api] = &[
     row!(EndTxnRequest, 0 - 5, producers => transactions::end),
     row!(WriteTxnMarkersRequest, 1 - 1, logs => transactions::write_markers),
     row!(TxnOffsetCommitRequest, 0 - 5, groups => groups::txn_offset_commit::handle),
-    row!(DescribeAclsRequest, 1 - 3, cluster => security::acls::describe),
-    row!(CreateAclsRequest, 1 - 3, cluster => security::acls::create),
-    row!(DeleteAclsRequest, 1 - 3, cluster => security::acls::delete),
-    row!(DescribeConfigsRequest, 1 - 4, configs => configs::describe_configs::handle),
-    row!(AlterConfigsRequest, 0 - 2, configs => configs::alter_configs::replace),
+    row!(DescribeAclsRequest, 1 - 3, cluster => security::acls::describe).on_controllers(),
+    row!(CreateAclsRequest, 1 - 3, cluster => security::acls::create).on_controllers(),
+    row!(DeleteAclsRequest, 1 - 3, cluster => security::acls::delete).on_controllers(),
+    row!(DescribeConfigsRequest, 1 - 4, configs => configs::describe_configs::handle)
+        .on_controllers(),
+    row!(AlterConfigsRequest, 0 - 2, configs => configs::alter_configs::replace).on_controllers(),
     row!(AlterReplicaLogDirsRequest, 1 - 2, logs => topics::alter_replica_log_dirs::handle),
     row!(DescribeLogDirsRequest, 1 - 5, logs => topics::describe_log_dirs::handle),
-    row!(SaslAuthenticateRequest, 0 - 2, cluster => security::sasl::authenticate),
-    row!(CreatePartitionsRequest, 0 - 3, topics => topics::create_partitions::handle),
-    row!(CreateDelegationTokenRequest, 1 - 3, cluster => security::delegation_tokens::create),
-    row!(RenewDelegationTokenRequest, 1 - 2, cluster => security::delegation_tokens::renew),
-    row!(ExpireDelegationTokenRequest, 1 - 2, cluster => security::delegation_tokens::expire),
-    row!(DescribeDelegationTokenRequest, 1 - 3, cluster => security::delegation_tokens::describe),
+    row!(SaslAuthenticateRequest, 0 - 2, cluster => security::sasl::authenticate).on_controllers(),
+    row!(CreatePartitionsRequest, 0 - 3, topics => topics::create_partitions::handle)
+        .on_controllers(),
+    row!(CreateDelegationTokenRequest, 1 - 3, cluster => security::delegation_tokens::create)
+        .on_controllers(),
+    row!(RenewDelegationTokenRequest, 1 - 2, cluster => security::delegation_tokens::renew)
+        .on_controllers(),
+    row!(ExpireDelegationTokenRequest, 1 - 2, cluster => security::delegation_tokens::expire)
+        .on_controllers(),
+    row!(DescribeDelegationTokenRequest, 1 - 3, cluster => security::delegation_tokens::describe)
+        .on_controllers(),
     row!(DeleteGroupsRequest, 0 - 3, groups => groups::delete_groups::handle),
-    row!(ElectLeadersRequest, 0 - 2, topics => cluster::elect_leaders::handle),
-    row!(IncrementalAlterConfigsRequest, 0 - 1, configs => configs::alter_configs::incremental),
+    row!(ElectLeadersRequest, 0 - 2, topics => cluster::elect_leaders::handle).on_controllers(),
+    row!(IncrementalAlterConfigsRequest, 0 - 1, configs => configs::alter_configs::incremental)
+        .on_controllers(),
     row!(
         AlterPartitionReassignmentsRequest, 0 - 1,
         topics => cluster::partition_reassignments::alter
-    ),
+    )
+    .on_controllers(),
     row!(
         ListPartitionReassignmentsRequest, 0 - 0,
         topics => cluster::partition_reassignments::list
-    ),
+    )
+    .on_controllers(),
     row!(OffsetDeleteRequest, 0 - 0, groups => groups::offset_delete::handle),
     row!(DescribeClientQuotasRequest, 0 - 1, cluster => security::client_quotas::describe),
-    row!(AlterClientQuotasRequest, 0 - 1, cluster => security::client_quotas::alter),
+    row!(AlterClientQuotasRequest, 0 - 1, cluster => security::client_quotas::alter)
+        .on_controllers(),
     row!(
         DescribeUserScramCredentialsRequest, 0 - 0,
         cluster => security::scram_credentials::describe
-    ),
-    row!(AlterUserScramCredentialsRequest, 0 - 0, cluster => security::scram_credentials::alter),
-    row!(DescribeQuorumRequest, 0 - 2, cluster => cluster::describe_quorum::handle),
-    row!(UpdateFeaturesRequest, 0 - 2, cluster => cluster::update_features::handle),
-    row!(DescribeClusterRequest, 0 - 2, cluster => cluster::describe_cluster::handle),
+    )
+    .on_controllers(),
+    row!(AlterUserScramCredentialsRequest, 0 - 0, cluster => security::scram_credentials::alter)
+        .on_controllers(),
+    row!(DescribeQuorumRequest, 0 - 2, cluster => cluster::describe_quorum::handle)
+        .on_controllers(),
+    row!(UpdateFeaturesRequest, 0 - 2, cluster => cluster::update_features::handle)
+        .on_controllers(),
+    row!(DescribeClusterRequest, 0 - 2, cluster => cluster::describe_cluster::handle)
+        .on_controllers(),
     row!(DescribeProducersRequest, 0 - 0, logs => records::describe_producers::handle),
-    row!(UnregisterBrokerRequest, 0 - 0, cluster => cluster::unregister_broker::handle),
+    row!(UnregisterBrokerRequest, 0 - 0, cluster => cluster::unregister_broker::handle)
+        .on_controllers(),
     row!(DescribeTransactionsRequest, 0 - 0, cluster => transactions::describe),
     row!(ListTransactionsRequest, 0 - 2, cluster => transactions::list),
     row!(
@@ -232,8 +263,8 @@ pub const APIS: &[Api] = &[
     row!(ShareGroupDescribeRequest, 1 - 1, groups => groups::share::describe::handle),
     row!(ShareFetchRequest, 1 - 2, logs => share::fetch::handle),
     row!(ShareAcknowledgeRequest, 1 - 2, logs => share::acknowledge::handle),
-    row!(AddRaftVoterRequest, 0 - 1, cluster => cluster::raft_voters::add),
-    row!(RemoveRaftVoterRequest, 0 - 0, cluster => cluster::raft_voters::remove),
+    row!(AddRaftVoterRequest, 0 - 1, cluster => cluster::raft_voters::add).on_controllers(),
+    row!(RemoveRaftVoterRequest, 0 - 0, cluster => cluster::raft_voters::remove).on_controllers(),
     row!(InitializeShareGroupStateRequest, 0 - 0, logs => share::state::handle),
     row!(ReadShareGroupStateRequest, 0 - 0, logs => share::state::read),
     row!(WriteShareGroupStateRequest, 0 - 1, logs => share::state::handle),
@@ -332,7 +363,8 @@ pub fn dispatch(
     let Ok((key, version, correlation_id)) = RequestHeader::peek_key_version(&frame) else {
         return (None, Some(Reply::Close(CloseReason::BadHeader)));
     };
-    let Some(api) = find(key) else {
+    let is_served = |api: &&Api| api.is_served_on(&caller.client.listener, &caller.broker.config);
+    let Some(api) = find(key).filter(is_served) else {
         tracing::debug!(key, version, peer = %caller.client.peer, "unknown api key");
         return (None, Some(Reply::Close(CloseReason::UnknownApi)));
     };
@@ -388,7 +420,9 @@ fn refuse_version(
     correlation_id: i32,
 ) -> Reply<Answer> {
     if api.key == <ApiVersionsRequest as Request>::KEY && version > api.serve.max {
-        let response = cluster::api_versions::unsupported_version();
+        let response = cluster::api_versions::unsupported_version(|api| {
+            api.is_served_on(&caller.client.listener, &caller.broker.config)
+        });
         return Reply::Now(encode(correlation_id, 0, &response));
     }
     tracing::debug!(

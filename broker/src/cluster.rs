@@ -4,6 +4,7 @@
 pub(crate) mod balancer;
 pub mod controller_driver;
 pub mod controller_handle;
+pub(crate) mod controllers;
 pub(crate) mod forwarded;
 pub mod inter_broker;
 pub mod isr_and_elections;

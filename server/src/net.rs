@@ -4,11 +4,13 @@
 //! too, because they count sockets.
 
 mod admission;
+pub(crate) mod handover;
 mod listener;
 mod outbox;
 mod session;
 pub(crate) mod tls;
 
 pub use admission::{Admission, Limits};
+pub(crate) use listener::accept_handovers;
 pub use listener::{BindError, Bound, accept, bind};
 pub(crate) use ottla_broker::security::certificates::Certificates;

@@ -37,11 +37,12 @@ use ottla_storage::layout::{self, DirectoryId, LayoutError, OpenError};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::runtime::Runtime;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use crate::executor::{RunningTasks, STOP_MAX};
 use crate::inter_broker::Connector;
+use crate::net::handover::Handover;
 use crate::net::{self, Admission, BindError, Bound, Certificates};
 use crate::peers::PeerAuthenticator;
 use crate::tasks::audit::AuditWriter;
@@ -247,7 +248,7 @@ impl Starting {
         let mut rng = StdRng::from_os_rng();
         let clock: Arc<dyn Clock> = Arc::new(RealClock);
         readiness.enter(Phase::LoadingMetadata);
-        let authenticator = PeerAuthenticator::new(&config, &self.certificates);
+        let (authenticator, handovers) = PeerAuthenticator::new(&config, &self.certificates);
         let (cluster_peers, directories) =
             open_directories(&authenticator, storage, images, &mut rng, &clock)?;
         let (broker, driver) = boot::boot(
@@ -297,7 +298,7 @@ impl Starting {
         let shutdown = watch::Sender::new(false);
         let descriptors = Descriptors::of_process(&config, directories.budget.as_ref());
 
-        let accepting = listen(&runtime, &broker, bound, &shutdown, descriptors);
+        let accepting = listen(&runtime, &broker, bound, handovers, &shutdown, descriptors);
         recover(&broker, recovery, &readiness);
         event_queue.publisher.release();
         tasks.start(TASKS, &context.core, false)?;
@@ -438,6 +439,7 @@ fn listen(
     runtime: &Runtime,
     broker: &Arc<Broker>,
     bound: Vec<Bound>,
+    handovers: mpsc::Receiver<Handover>,
     shutdown: &watch::Sender<bool>,
     descriptors: Descriptors,
 ) -> Vec<JoinHandle<io::Result<()>>> {
@@ -453,7 +455,19 @@ fn listen(
         let admission = Arc::clone(&admission);
         runtime.spawn(net::accept(broker, bound, admission, shutdown.subscribe()))
     };
-    bound.into_iter().map(accept).collect()
+    let mut accepting: Vec<_> = bound.into_iter().map(accept).collect();
+    if let Some(listener) = broker.config.controller_listeners.first() {
+        let name = listener.name.clone();
+        let accept = net::accept_handovers(
+            Arc::clone(broker),
+            name,
+            handovers,
+            admission,
+            shutdown.subscribe(),
+        );
+        accepting.push(runtime.spawn(accept));
+    }
+    accepting
 }
 
 /// Returns the port to advertise. Port 0 is replaced by the bound port.

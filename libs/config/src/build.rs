@@ -280,7 +280,9 @@ impl Builder<'_> {
         self.quorum(&mut config);
         self.connection_overrides(&mut config);
         self.log_dirs(&mut config);
-        if let Err(error) = cordon::check(&config.cordoned_log_dirs, &config.log_dirs) {
+        if config.replication.is_broker
+            && let Err(error) = cordon::check(&config.cordoned_log_dirs, &config.log_dirs)
+        {
             self.refuse(cordon::KEY, Problem::Cordon(error));
         }
         let selector = self.text("replica.selector.class").unwrap_or_default();
@@ -517,11 +519,20 @@ impl Builder<'_> {
             }
             _ => {}
         }
-        config.replication.listener = self.inter_broker(&clients);
+        let advertised = self.parse("advertised.listeners", |text| {
+            parse_listeners(text, &protocols)
+        });
+        // A file that brokers and controllers share names listeners that only the brokers have.
+        if config.replication.is_broker {
+            config.replication.listener = self.inter_broker(&clients);
+            if let Some(set) = &advertised {
+                config.advertised_listeners = self.advertised(&clients, &controller_names, set);
+            }
+        }
+        let advertised = advertised.unwrap_or_default();
         config.controller_listeners = controller;
-        config.advertised_listeners = self.advertised(&clients, &controller_names, &protocols);
         config.listeners = clients;
-        config.replication.controller_address = self.controller_address(config, &protocols);
+        config.replication.controller_address = self.controller_address(config, &advertised);
         config.replication.controller_listener = self.to_controllers(config, &protocols);
         config.tls = TlsConfig::new(config, &Layers::static_only(&self.values));
         for listener in &config.listeners {
@@ -580,7 +591,7 @@ impl Builder<'_> {
     /// Returns the address of this node's controller listener for other nodes: its own entry in
     /// `controller.quorum.voters`, or else the advertised or the bound address of that listener. A
     /// wildcard host is replaced by the host that clients use.
-    fn controller_address(&self, config: &Config, protocols: &ProtocolMap) -> Option<Address> {
+    fn controller_address(&self, config: &Config, advertised: &[Listener]) -> Option<Address> {
         let bound = config.controller_listeners.first()?;
         let mut voters = config.replication.voters.iter();
         if let Some(own) = voters.find(|voter| voter.id.0 == config.node_id) {
@@ -589,8 +600,6 @@ impl Builder<'_> {
                 port: own.port,
             });
         }
-        let advertised = self.text("advertised.listeners").unwrap_or_default();
-        let advertised = parse_listeners(&advertised, protocols).unwrap_or_default();
         let own = advertised
             .iter()
             .find(|one| one.name == bound.name)
@@ -729,13 +738,10 @@ impl Builder<'_> {
         &mut self,
         bound: &[Listener],
         controller_names: &BTreeSet<ListenerName>,
-        protocols: &ProtocolMap,
+        set: &[Listener],
     ) -> Vec<Listener> {
         let name = "advertised.listeners";
-        let Some(set) = self.parse(name, |text| parse_listeners(text, protocols)) else {
-            return Vec::new();
-        };
-        for listener in &set {
+        for listener in set {
             let known = bound.iter().any(|one| one.name == listener.name);
             if !known && !controller_names.contains(&listener.name) {
                 self.refuse(name, ListenerError::NotBound(listener.name.clone()));

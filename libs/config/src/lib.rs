@@ -349,6 +349,12 @@ impl Config {
         self.listeners.iter().find(|one| one.name == *name)
     }
 
+    pub fn is_controller_listener(&self, name: &ListenerName) -> bool {
+        self.controller_listeners
+            .iter()
+            .any(|one| one.name == *name)
+    }
+
     /// Returns true if the cluster has other nodes, or if other nodes may join.
     pub fn is_clustered(&self) -> bool {
         let own = BrokerId(self.node_id);

@@ -10,10 +10,11 @@ use ottla_config::{Config, Listener, ListenerName};
 use ottla_net::{BindOptions, Listening};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use super::admission::Admission;
+use super::handover::{Begun, Handover};
 use super::session;
 use ottla_broker::broker::Broker;
 use ottla_broker::observe::panics;
@@ -91,9 +92,58 @@ pub async fn accept(
     broker: Arc<Broker>,
     bound: Bound,
     admission: Arc<Admission>,
+    shutdown: watch::Receiver<bool>,
+) -> io::Result<()> {
+    let source = Source::Socket(TcpListener::from_std(bound.socket)?);
+    serve_all(broker, bound.name, source, admission, shutdown).await
+}
+
+/// Like [`accept`], for the Kafka clients of the controller listener.
+pub(crate) async fn accept_handovers(
+    broker: Arc<Broker>,
+    name: ListenerName,
+    handovers: mpsc::Receiver<Handover>,
+    admission: Arc<Admission>,
+    shutdown: watch::Receiver<bool>,
+) -> io::Result<()> {
+    serve_all(
+        broker,
+        name,
+        Source::Handovers(handovers),
+        admission,
+        shutdown,
+    )
+    .await
+}
+
+enum Source {
+    Socket(TcpListener),
+    Handovers(mpsc::Receiver<Handover>),
+}
+
+impl Source {
+    /// Waits for the next connection. Cancel safe.
+    async fn accept(&mut self) -> io::Result<(TcpStream, SocketAddr, Option<Box<Begun>>)> {
+        match self {
+            Source::Socket(listener) => {
+                let (socket, peer) = listener.accept().await?;
+                Ok((socket, peer, None))
+            }
+            Source::Handovers(handovers) => match handovers.recv().await {
+                Some(one) => Ok((TcpStream::from_std(one.socket)?, one.peer, Some(one.begun))),
+                None => std::future::pending().await,
+            },
+        }
+    }
+}
+
+async fn serve_all(
+    broker: Arc<Broker>,
+    name: ListenerName,
+    mut listener: Source,
+    admission: Arc<Admission>,
     mut shutdown: watch::Receiver<bool>,
 ) -> io::Result<()> {
-    let listener = TcpListener::from_std(bound.socket)?;
     let mut sessions = JoinSet::new();
     let mut stop = shutdown.clone();
     loop {
@@ -106,7 +156,7 @@ pub async fn accept(
             _ = stop.wait_for(|stop| *stop) => break,
         };
         match accepted {
-            Ok((socket, peer)) => {
+            Ok((socket, peer, begun)) => {
                 let peer = ottla_net::canonical(peer);
                 if let Some(wait) = admission.pause(broker.clock.now()) {
                     tokio::time::sleep(wait).await;
@@ -123,7 +173,7 @@ pub async fn accept(
                 };
                 tune(&socket);
                 let broker = Arc::clone(&broker);
-                let name = bound.name.clone();
+                let name = name.clone();
                 let shutdown = shutdown.clone();
                 broker.metrics.connection_opened();
                 sessions.spawn(panics::catch_async(async move {
@@ -133,7 +183,7 @@ pub async fn accept(
                         Some(wait) => tokio::time::sleep(wait).await,
                         None => return CloseReason::TooManyConnections,
                     }
-                    session::serve(broker, socket, peer, name, shutdown).await
+                    session::serve(broker, socket, peer, name, begun, shutdown).await
                 }));
             }
             Err(error) => pause_after(&error).await,

@@ -22,6 +22,7 @@ use tokio::sync::{Notify, watch};
 use tokio::task::coop::unconstrained;
 use tokio::time::Sleep;
 
+use super::handover::Begun;
 use super::outbox::{Outbox, Sent, bytes_per_turn};
 use super::tls::{Tls, certified, handshake};
 use ottla_broker::broker::Broker;
@@ -44,14 +45,17 @@ pub(super) async fn serve(
     socket: TcpStream,
     peer: SocketAddr,
     listener: ListenerName,
+    begun: Option<Box<Begun>>,
     mut shutdown: watch::Receiver<bool>,
 ) -> CloseReason {
     let certificates = &broker.certificates;
-    let secured = match certificates.server(&listener) {
-        None => Ok((socket, None, None)),
+    let first_bytes = begun.as_ref().map(|begun| begun.first_bytes);
+    let secured = match (begun, certificates.server(&listener)) {
+        (Some(begun), _) => Ok((socket, begun.tls.map(Tls::new), begun.principal)),
+        (None, None) => Ok((socket, None, None)),
         // Boxed, because otherwise every connection's future would be as large as the handshake
         // state.
-        Some(server) => tokio::select! {
+        (None, Some(server)) => tokio::select! {
             secured = Box::pin(secure(&broker, &listener, &server, socket)) => secured,
             _ = shutdown.wait_for(|stop| *stop) => return CloseReason::Shutdown,
         },
@@ -74,6 +78,9 @@ pub(super) async fn serve(
         let identity = Identity::new(principal, peer.ip());
         broker.audit.login(&identity, "SSL", true);
         connection.certified(identity.principal);
+    }
+    if let Some(bytes) = first_bytes {
+        connection.read_buffer().extend_from_slice(&bytes);
     }
     let session = Session {
         connection,

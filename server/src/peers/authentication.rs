@@ -3,6 +3,7 @@
 //! check that the connecting node has the CLUSTER_ACTION right.
 //!
 //! A login consists of the mechanism name followed by the SASL messages, each with a length prefix.
+//! A Kafka client on the same listener is handed over before the login (`net/handover.rs`).
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,8 +17,10 @@ use ottla_security::{Identity, Principal};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use tokio::sync::mpsc;
 use tokio_rustls::TlsConnector;
 
+use crate::net::handover::{Begun, FirstBytes, Handover, is_kafka_request};
 use crate::net::{Certificates, tls};
 use ottla_broker::broker::Broker;
 use ottla_broker::security::authorize;
@@ -25,6 +28,8 @@ use ottla_broker::security::authorize;
 const MESSAGE_BYTES_MAX: u32 = 16 << 10;
 /// Sent instead of a length prefix to reject a login.
 const REFUSED: u32 = u32::MAX;
+/// This many Kafka clients can wait for the node to start. Further ones are disconnected.
+const HANDOVERS_MAX: usize = 128;
 
 pub(super) trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Socket for T {}
@@ -36,18 +41,23 @@ pub(crate) struct PeerAuthenticator {
     pub(super) certificates: Arc<Certificates>,
     /// Empty until this node's broker has registered.
     broker: OnceLock<Weak<Broker>>,
+    handovers: mpsc::Sender<Handover>,
 }
 
 impl PeerAuthenticator {
+    /// Also returns the queue of the Kafka clients that connect to the controller listener.
     pub(crate) fn new(
         config: &Arc<Config>,
         certificates: &Arc<Certificates>,
-    ) -> Arc<PeerAuthenticator> {
-        Arc::new(PeerAuthenticator {
+    ) -> (Arc<PeerAuthenticator>, mpsc::Receiver<Handover>) {
+        let (handovers, clients) = mpsc::channel(HANDOVERS_MAX);
+        let authenticator = PeerAuthenticator {
             config: Arc::clone(config),
             certificates: Arc::clone(certificates),
             broker: OnceLock::new(),
-        })
+            handovers,
+        };
+        (Arc::new(authenticator), clients)
     }
 
     /// Ends the bootstrap phase. A broker can register only over peer connections, so until then
@@ -77,22 +87,55 @@ impl PeerAuthenticator {
         Ok(stream)
     }
 
-    /// Authenticates and authorizes an incoming connection.
-    pub(super) async fn admit(&self, socket: TcpStream, peer: SocketAddr) -> io::Result<Stream> {
+    /// Authenticates and authorizes an incoming connection. Returns `None` for a Kafka client.
+    pub(super) async fn admit(
+        &self,
+        mut socket: TcpStream,
+        peer: SocketAddr,
+    ) -> io::Result<Option<Stream>> {
         let _ = socket.set_nodelay(true);
         let listener = self.config.controller_listeners.first();
         let listener = listener.ok_or(io::ErrorKind::NotFound)?;
         let mut principal = None;
-        let mut stream: Stream = match self.certificates.server(&listener.name) {
+        let mut first_bytes = FirstBytes::default();
+        let hand_over = |socket: TcpStream, tls, principal, first_bytes| {
+            let socket = socket.into_std()?;
+            let begun = Box::new(Begun {
+                tls,
+                principal,
+                first_bytes,
+            });
+            let _closed_if_full = self.handovers.try_send(Handover {
+                socket,
+                peer,
+                begun,
+            });
+            Ok(None)
+        };
+        let stream: Stream = match self.certificates.server(&listener.name) {
             Some(server) => {
-                let stream = tls::handshake(&server, socket).await?;
+                let mut stream = tls::handshake(&server, socket).await?;
                 if listener.protocol == SecurityProtocol::Ssl {
                     principal = tls::certified(&server, stream.get_ref().1)?;
                 }
+                stream.read_exact(&mut first_bytes).await?;
+                if is_kafka_request(first_bytes) {
+                    let (socket, tls) = stream.into_inner();
+                    return hand_over(socket, Some(tls), principal, first_bytes);
+                }
                 Box::new(stream)
             }
-            None => Box::new(socket),
+            None => {
+                socket.read_exact(&mut first_bytes).await?;
+                if is_kafka_request(first_bytes) {
+                    return hand_over(socket, None, None, first_bytes);
+                }
+                Box::new(socket)
+            }
         };
+        let (reader, writer) = tokio::io::split(stream);
+        let reader = io::Cursor::new(first_bytes).chain(reader);
+        let mut stream: Stream = Box::new(tokio::io::join(reader, writer));
         if listener.protocol.has_sasl() {
             let user = self.accept_login(&mut stream, &listener.name, peer).await;
             if user.is_err() {
@@ -103,7 +146,7 @@ impl PeerAuthenticator {
         }
         let principal = principal.unwrap_or_else(Principal::anonymous);
         self.authorize(&Identity::new(principal, peer.ip()))?;
-        Ok(stream)
+        Ok(Some(stream))
     }
 
     /// Runs the server side of a SASL login. Only users from the static configuration are accepted,

@@ -102,7 +102,8 @@ pub(super) async fn run(network: Arc<Network>, listener: Option<std::net::TcpLis
 async fn admit(network: Arc<Network>, socket: TcpStream, peer: SocketAddr) {
     let authenticator = &network.authenticator;
     match timeout(SILENCE_MAX, authenticator.admit(socket, peer)).await {
-        Ok(Ok(stream)) => {
+        Ok(Ok(None)) => {}
+        Ok(Ok(Some(stream))) => {
             tokio::spawn(async move {
                 let end = run_connection(&network, stream, None).await;
                 tracing::debug!(%peer, why = %end, "a connection from another node ended");

@@ -15,7 +15,7 @@ use ottla_protocol::messages::api_versions_response::{
 use ottla_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, StrBytes};
 
 use super::telemetry;
-use crate::api::APIS;
+use crate::api::{APIS, Api};
 use crate::broker::Cluster;
 use crate::request::context::RequestContext;
 use crate::request::reply::Reply;
@@ -43,7 +43,9 @@ pub fn handle(
         &request.client_software_version,
     );
     let image = cluster.metadata.image();
-    let keys = api_keys(ctx.broker.subscriptions.exist(&image));
+    let keys = api_keys(ctx.broker.subscriptions.exist(&image), |api| {
+        api.is_served_on(ctx.listener, &ctx.broker.config)
+    });
     let mut response = ApiVersionsResponse::default().with_api_keys(keys);
     if ctx.version >= SOFTWARE_NAME_FROM {
         response = response
@@ -75,14 +77,15 @@ fn refusal(cluster: Cluster<'_>, version: i16, request: &ApiVersionsRequest) -> 
 }
 
 /// Builds the version 0 response to a request whose version is newer than the broker supports.
-pub fn unsupported_version() -> ApiVersionsResponse {
+pub fn unsupported_version(is_served: impl Fn(&Api) -> bool) -> ApiVersionsResponse {
     ApiVersionsResponse::default()
         .with_error_code(ErrorCode::UNSUPPORTED_VERSION.0)
-        .with_api_keys(api_keys(false))
+        .with_api_keys(api_keys(false, is_served))
 }
 
-fn api_keys(with_telemetry: bool) -> Vec<ApiVersion> {
+fn api_keys(with_telemetry: bool, is_served: impl Fn(&Api) -> bool) -> Vec<ApiVersion> {
     APIS.iter()
+        .filter(|api| is_served(api))
         .filter(|api| with_telemetry || !telemetry::KEYS.contains(&api.key))
         .map(|api| {
             ApiVersion::default()
@@ -204,7 +207,7 @@ mod tests {
 
     #[test]
     fn the_answer_to_a_future_version_lists_every_row() {
-        let response = unsupported_version();
+        let response = unsupported_version(|_| true);
         assert_eq!(response.error_code, 35);
         assert_eq!(response.api_keys.len(), APIS.len() - telemetry::KEYS.len());
         assert!(response.api_keys.iter().any(|key| key.api_key == 18));

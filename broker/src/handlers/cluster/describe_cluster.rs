@@ -2,7 +2,7 @@
 //! the node to send admin requests to. Private tagged fields add this broker's health report, its
 //! stray log folders, the states of the nodes, the topics that can be undeleted, its samples for
 //! charts, the progress of its archiving, and the figures of its tiered replicas. One of them
-//! starts the repair of a tier.
+//! starts the repair of a tier. On the controller listener, the request returns the controllers.
 
 use ottla_metrics::last_hour::Subject;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,9 +16,11 @@ use ottla_protocol::private_tags::{
     ARCHIVING_TAG, HIDDEN_TOPICS_TAG, NODES_TAG, REPAIR_TAG, REPORT_TAG, SAMPLES_TAG, STRAYS_TAG,
     TIERS_TAG,
 };
-use ottla_security::acl::{Operation, ResourceType};
+use ottla_protocol::types::BrokerId;
+use ottla_security::acl::{CLUSTER, Operation, ResourceType};
 
 use crate::broker::Cluster;
+use crate::cluster::controllers;
 use crate::handlers::wire::{
     ALL_CLUSTER_OPERATIONS, address, authorized_operations, broker_id, text,
 };
@@ -26,10 +28,8 @@ use crate::observe::problems::problems;
 use crate::observe::{copies, holds, tier};
 use crate::request::context::RequestContext;
 use crate::request::reply::Reply;
-use crate::security::authorize::{hidden_topics, would_allow};
+use crate::security::authorize::{allows, hidden_topics, would_allow};
 
-/// The endpoint type for brokers. The other type, 2, requests the list of controllers from a
-/// controller.
 const ENDPOINT_BROKER: i8 = 1;
 const ENDPOINT_CONTROLLER: i8 = 2;
 const FENCED_BROKERS_FROM: i16 = 2;
@@ -39,10 +39,33 @@ pub fn handle(
     ctx: &RequestContext<'_>,
     request: DescribeClusterRequest,
 ) -> Reply<DescribeClusterResponse> {
-    if request.endpoint_type != ENDPOINT_BROKER {
-        return Reply::Now(wrong_endpoint(request.endpoint_type));
+    let is_controller = ctx.broker.config.is_controller_listener(ctx.listener);
+    if let Some((code, message)) = refusal(ctx, is_controller, request.endpoint_type) {
+        let response = DescribeClusterResponse::default().with_error_code(code.0);
+        return Reply::Now(response.with_error_message(Some(text(message))));
     }
     let image = cluster.metadata.image();
+    let operations = authorized_operations(
+        request.include_cluster_authorized_operations,
+        ALL_CLUSTER_OPERATIONS,
+    );
+    let response = DescribeClusterResponse::default()
+        .with_endpoint_type(request.endpoint_type)
+        .with_cluster_id(text(&image.cluster_id))
+        .with_cluster_authorized_operations(operations);
+    if is_controller {
+        let addresses = controllers::addresses(&ctx.broker.config, &image);
+        let leader = cluster.controller.quorum().leader;
+        let leader = leader.filter(|id| addresses.contains_key(id));
+        let nodes = addresses.iter().map(|(id, address)| {
+            DescribeClusterBroker::default()
+                .with_broker_id(broker_id(*id))
+                .with_host(text(&address.host))
+                .with_port(address.port.into())
+        });
+        let response = response.with_controller_id(broker_id(leader.unwrap_or(BrokerId::NONE)));
+        return Reply::Now(response.with_brokers(nodes.collect()));
+    }
     let with_fenced = ctx.version >= FENCED_BROKERS_FROM && request.include_fenced_brokers;
     let brokers = image
         .brokers
@@ -58,16 +81,10 @@ pub fn handle(
             .with_is_fenced(broker.fenced);
         Some(told)
     });
-    let operations = authorized_operations(
-        request.include_cluster_authorized_operations,
-        ALL_CLUSTER_OPERATIONS,
-    );
     Reply::Now(
-        DescribeClusterResponse::default()
-            .with_cluster_id(text(&image.cluster_id))
+        response
             .with_controller_id(broker_id(cluster.node_id))
             .with_brokers(brokers.collect())
-            .with_cluster_authorized_operations(operations)
             .with_unknown_tagged_fields(private_fields(ctx, &request)),
     )
 }
@@ -163,21 +180,42 @@ fn json(value: &impl serde::Serialize) -> Bytes {
     Bytes::from(serde_json::to_vec(value).expect("strings and integers always serialize to JSON"))
 }
 
-fn wrong_endpoint(endpoint_type: i8) -> DescribeClusterResponse {
-    let (code, message) = match endpoint_type {
-        ENDPOINT_CONTROLLER => (
-            ErrorCode::MISMATCHED_ENDPOINT_TYPE,
-            "the request asks for a controller endpoint, but was sent to a broker endpoint"
-                .to_owned(),
-        ),
-        other => (
-            ErrorCode::UNSUPPORTED_ENDPOINT_TYPE,
-            format!("unsupported endpoint type {other}"),
-        ),
+/// Checks that the request names this listener's type. As in Kafka, only a user who may alter the
+/// cluster can list the controllers.
+fn refusal(
+    ctx: &RequestContext<'_>,
+    is_controller: bool,
+    wanted: i8,
+) -> Option<(ErrorCode, String)> {
+    let may_alter = || {
+        let who = ctx.client.identity();
+        allows(
+            ctx.broker,
+            &who,
+            Operation::Alter,
+            ResourceType::Cluster,
+            CLUSTER,
+            "list the controllers",
+        )
     };
-    DescribeClusterResponse::default()
-        .with_error_code(code.0)
-        .with_error_message(Some(text(message)))
+    let (own, wanted) = match (is_controller, wanted) {
+        (true, _) if !may_alter() => {
+            let message = "Cluster authorization failed. Listing the controllers needs ALTER.";
+            return Some((ErrorCode::CLUSTER_AUTHORIZATION_FAILED, message.to_owned()));
+        }
+        (false, ENDPOINT_BROKER) | (true, ENDPOINT_CONTROLLER) => return None,
+        (false, ENDPOINT_CONTROLLER) => ("BROKER", "CONTROLLER"),
+        (true, ENDPOINT_BROKER) => ("CONTROLLER", "BROKER"),
+        (_, other) => {
+            let message = format!("Unsupported endpoint type {other}");
+            return Some((ErrorCode::UNSUPPORTED_ENDPOINT_TYPE, message));
+        }
+    };
+    let message = format!(
+        "The request was sent to an endpoint of type {own}, but we wanted an endpoint of type \
+         {wanted}"
+    );
+    Some((ErrorCode::MISMATCHED_ENDPOINT_TYPE, message))
 }
 
 #[cfg(test)]

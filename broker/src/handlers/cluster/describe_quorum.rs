@@ -1,6 +1,7 @@
 //! DescribeQuorum: returns the state of the metadata quorum, which tools request under the name of
 //! Kafka's metadata topic. A private tagged field adds the version of each node.
 
+use ottla_config::Config;
 use ottla_controller::{MetadataImage, QuorumState};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::describe_quorum_response::{
@@ -11,6 +12,7 @@ use ottla_protocol::private_tags::VERSIONS_TAG;
 use ottla_protocol::types::{BrokerId, Offset};
 
 use crate::broker::Cluster;
+use crate::cluster::controllers;
 use crate::handlers::wire::{CLUSTER_METADATA_TOPIC, broker_id, text};
 use crate::request::context::RequestContext;
 use crate::request::reply::Reply;
@@ -54,7 +56,11 @@ pub fn handle(
     if !described || ctx.version < NODES_FROM {
         return Reply::Now(response);
     }
-    Reply::Now(response.with_nodes(nodes(&quorum, &cluster.metadata.image())))
+    Reply::Now(response.with_nodes(nodes(
+        &ctx.broker.config,
+        &quorum,
+        &cluster.metadata.image(),
+    )))
 }
 
 fn unknown(partition: i32) -> PartitionData {
@@ -103,20 +109,32 @@ fn replica_state(
         .with_last_caught_up_timestamp(if has_all { heard_ms } else { UNKNOWN })
 }
 
-/// Returns the voters' addresses. Controllers share the listeners of their brokers.
-fn nodes(quorum: &QuorumState, image: &MetadataImage) -> Vec<Node> {
+/// Returns the voters' controller listeners. A single node may have only its broker's listeners.
+fn nodes(config: &Config, quorum: &QuorumState, image: &MetadataImage) -> Vec<Node> {
+    let addresses = controllers::addresses(config, image);
+    let listener = |name: &str, host: &str, port| {
+        Listener::default()
+            .with_name(text(name))
+            .with_host(text(host))
+            .with_port(port)
+    };
     let nodes = quorum.voters.iter().map(|voter| {
-        let broker = image.brokers.get(voter.id);
-        let endpoints = broker.map_or(&[][..], |broker| &broker.endpoints);
-        let listeners = endpoints.iter().map(|endpoint| {
-            Listener::default()
-                .with_name(text(&endpoint.listener))
-                .with_host(text(&endpoint.host))
-                .with_port(endpoint.port)
-        });
+        let listeners = match (
+            &config.replication.controller_listener,
+            addresses.get(&voter.id),
+        ) {
+            (Some((name, _)), Some(at)) => vec![listener(name.as_str(), &at.host, at.port)],
+            _ => {
+                let broker = image.brokers.get(voter.id);
+                let endpoints = broker.map_or(&[][..], |broker| &broker.endpoints).iter();
+                endpoints
+                    .map(|it| listener(&it.listener, &it.host, it.port))
+                    .collect()
+            }
+        };
         Node::default()
             .with_node_id(broker_id(voter.id))
-            .with_listeners(listeners.collect())
+            .with_listeners(listeners)
     });
     nodes.collect()
 }

@@ -16,7 +16,10 @@ const GREETING: &str = r#"{"Greeting":{"node":2,"cluster_id":null,"standing":"Me
 fn network() -> Arc<Network> {
     let config = ottla_replica::testing::config(&[]);
     let certificates = Arc::new(Certificates::load(&config).unwrap());
-    Network::new(&PeerAuthenticator::new(&config, &certificates), Uuid::nil())
+    Network::new(
+        &PeerAuthenticator::new(&config, &certificates).0,
+        Uuid::nil(),
+    )
 }
 
 #[test]

@@ -1,0 +1,30 @@
+//! The addresses of the controllers, as tools get them from DescribeCluster and DescribeQuorum.
+
+use std::collections::BTreeMap;
+
+use ottla_config::{Address, Config};
+use ottla_controller::MetadataImage;
+use ottla_protocol::types::BrokerId;
+
+/// Returns the controller listener of each node that has one. The metadata lacks the addresses in a
+/// cluster of one node and before feature level 1, so this node's configuration completes it.
+pub(crate) fn addresses(config: &Config, image: &MetadataImage) -> BTreeMap<BrokerId, Address> {
+    let address = |host: &str, port| Address {
+        host: host.to_owned(),
+        port,
+    };
+    let replication = &config.replication;
+    let listed = replication.voters.iter();
+    let listed = listed.map(|voter| (voter.id, address(&voter.host, voter.port)));
+    let recorded = image.nodes.iter().filter_map(|(id, state)| {
+        let recorded = state.controller_address.as_ref()?;
+        Some((id, address(&recorded.host, recorded.port)))
+    });
+    let own = replication.controller_address.clone();
+    let own = own.filter(|_| replication.is_controller);
+    let all = listed
+        .chain(recorded)
+        .chain(own.map(|own| (BrokerId(config.node_id), own)));
+    all.filter(|(id, _)| image.nodes.of(*id).decommissioned_dirs.is_none())
+        .collect()
+}
