@@ -40,7 +40,9 @@ use crate::image::MetadataImage;
 use crate::record::MetadataRecord;
 
 pub use disks::{DiskProblem, DiskProblems};
-pub use features::{FEATURES, bootstrap, bootstrap_at, supported_features};
+pub use features::{
+    ELR_VERSION, FEATURES, METADATA_VERSION, bootstrap, bootstrap_at, supported_features,
+};
 pub use longest_log::ReportedEnds;
 pub use placement::FactorChange;
 pub use producer_ids::PRODUCER_ID_BLOCK_COUNT;

@@ -74,15 +74,15 @@ pub const FEATURES: &[Feature] = &[
     },
 ];
 
-const METADATA_VERSION: &str = "metadata.version";
+pub const METADATA_VERSION: &str = "metadata.version";
 
 /// The features that nodes below [`Level::GROUP_TYPES`] do not support. A cluster gets them when it
 /// reaches that level.
 const GROUP_TYPE_FEATURES: [&str; 2] = ["share.version", "streams.version"];
 
-/// Features of Kafka 4.4 that Ottla does not support. An upgrade to a whole release lists them
-/// together with `metadata.version`, and they are ignored in that case.
-const UNSUPPORTED: &[&str] = &["eligible.leader.replicas.version"];
+/// Kafka's switch for eligible leader replicas, which Ottla always has. An update that turns it on
+/// is ignored, and so is one that comes with `metadata.version`, as part of a whole release.
+pub const ELR_VERSION: &str = "eligible.leader.replicas.version";
 
 /// Returns the feature ranges that a broker of this release registers.
 pub fn supported_features() -> Vec<FeatureRange> {
@@ -129,7 +129,7 @@ pub(super) fn update(
     let is_release = updates.iter().any(|u| *u.name == *METADATA_VERSION);
     let updates = updates
         .iter()
-        .filter(|update| !(is_release && UNSUPPORTED.contains(&&*update.name)));
+        .filter(|update| !(*update.name == *ELR_VERSION && (is_release || update.level == 1)));
     let mut names = BTreeSet::new();
     let checked = updates.clone().try_for_each(|update| {
         if !names.insert(&update.name) {

@@ -1,8 +1,9 @@
 //! The parts of `kafka-storage` that start scripts use. An Ottla broker needs no formatting, so
-//! `format` only writes the cluster id, the initial users and the initial controllers to the
+//! `format` only writes the cluster id and the initial users, controllers and feature levels to the
 //! metadata directory. The first start does the rest.
 
 mod controllers;
+mod features;
 mod scram;
 
 use std::path::{Path, PathBuf};
@@ -21,6 +22,7 @@ use crate::commands::server::refused;
 use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{log_notice, put};
 use controllers::ControllerArgs;
+use features::FeatureArgs;
 
 #[derive(Debug, Args)]
 pub(super) struct StorageArgs {
@@ -49,6 +51,8 @@ pub(super) struct StorageArgs {
     add_scram: Vec<String>,
     #[command(flatten)]
     controllers: ControllerArgs,
+    #[command(flatten)]
+    features: FeatureArgs,
 }
 
 pub(super) fn run(args: &StorageArgs) -> Outcome {
@@ -90,6 +94,8 @@ fn format(cluster_id: &str, file: &Path, users: &[MetadataRecord], args: &Storag
     });
     let config = loaded.map_err(|error| refused(&error))?.config;
     let controllers = args.controllers.to_store(&config)?;
+    let has_dynamic_quorum = controllers.is_some() && config.replication.voters.is_empty();
+    let records = [&args.features.records(has_dynamic_quorum)?, users].concat();
     let dir = config
         .metadata_dir()
         .ok_or_else(|| Fault::usage("log.dirs names no directory"))?;
@@ -118,11 +124,15 @@ fn format(cluster_id: &str, file: &Path, users: &[MetadataRecord], args: &Storag
                 .hint(format!("empty {shown} and format it again"))
         })?;
     }
-    if !users.is_empty() && opened.fresh {
-        write_bootstrap(&*opened.disk, users).map_err(|error| {
-            Fault::new("E1503", Exit::Failed, "the users were not stored")
-                .why(error.to_string())
-                .hint(format!("empty {shown} and format it again"))
+    if !records.is_empty() && opened.fresh {
+        write_bootstrap(&*opened.disk, &records).map_err(|error| {
+            Fault::new(
+                "E1503",
+                Exit::Failed,
+                "the users and features were not stored",
+            )
+            .why(error.to_string())
+            .hint(format!("empty {shown} and format it again"))
         })?;
     } else if !users.is_empty() {
         log_notice("--add-scram has no effect on a directory that is already formatted");
