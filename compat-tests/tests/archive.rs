@@ -151,7 +151,7 @@ fn a_faulty_bucket_and_a_killed_broker_lose_nothing_acknowledged() -> Result<()>
     begins_at(&cluster.bootstrap, "short", sent)?;
     drop((producer, cluster));
     ottla(&format!("backup verify {}", bucket(s3.port)))?;
-    check_restore(&bucket(s3.port), sent)?;
+    check_restore(&s3, sent)?;
     check_strangers(s3.port)
 }
 
@@ -211,7 +211,11 @@ fn strike(cluster: &mut Cluster, proxy: &Proxy) -> Result<()> {
     Ok(())
 }
 
-fn check_restore(url: &str, sent: i64) -> Result<()> {
+fn check_restore(s3: &S3, sent: i64) -> Result<()> {
+    let url = bucket(s3.port);
+    // On a slow machine the test lasts until the compacted topic gets a new base, which is a copy
+    // of its compacted log. The first base raises the archive's format.
+    let has_base = s3.get("/a/ottla-archive.json")?.contains(r#""format":2"#);
     let fresh = Broker::start_ours(|settings| settings.with("log.cleaner.enable", false))?;
     ottla(&format!(
         "backup restore {url} -b {} --all-records",
@@ -219,8 +223,14 @@ fn check_restore(url: &str, sent: i64) -> Result<()> {
     ))?;
     for (topic, partition) in (0..3).flat_map(|index| [("short", index), ("eager", index)]) {
         let records = client::read_all(fresh.bootstrap(), topic, partition)?;
-        let found = records.into_iter().map(|one| (one.offset, one.value));
-        let wanted = (0..sent).map(|n| (n, Some(n.to_string().into_bytes())));
+        let is_due = |n: &i64| {
+            let may_be_compacted = has_base && topic == "eager" && *n < sent - 2;
+            !may_be_compacted || records.iter().any(|one| one.offset == *n)
+        };
+        let found = records.iter().map(|one| (one.offset, one.value.clone()));
+        let wanted = (0..sent)
+            .filter(is_due)
+            .map(|n| (n, Some(n.to_string().into_bytes())));
         ensure!(
             found.eq(wanted),
             "{topic}-{partition} has not the {sent} records"

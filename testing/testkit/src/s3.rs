@@ -82,12 +82,8 @@ impl S3 {
     pub fn wait_until_ready(&self) -> Result<()> {
         let began = Instant::now();
         for (path, body) in [("", ""), ("/ready", "yes")] {
-            let mut put = Command::new("curl");
-            put.args("-sSf --noproxy * -X PUT --aws-sigv4 aws:amz:us-east-1:s3".split(' '))
-                .args(["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"])
-                .args(["-H", "content-type: text/plain", "-d", body])
-                .args(["-u", &format!("{ACCESS_KEY}:{SECRET}")])
-                .arg(format!("http://127.0.0.1:{}/{BUCKET}{path}", self.port));
+            let mut put = self.curl(path);
+            put.args(["-X", "PUT", "-H", "content-type: text/plain", "-d", body]);
             while !run(&mut put, b"")?.status.success() {
                 let log = || std::fs::read_to_string(self.folder.path().join("log"));
                 ensure!(began.elapsed() < TIME_LIMIT, "no S3 server:\n{}", log()?);
@@ -95,6 +91,22 @@ impl S3 {
             }
         }
         Ok(())
+    }
+
+    /// Returns the text of the object at `path`, which begins with a slash.
+    pub fn get(&self, path: &str) -> Result<String> {
+        let output = run(&mut self.curl(path), b"")?;
+        ensure!(output.status.success(), "{path}: {}", output.all());
+        Ok(output.stdout)
+    }
+
+    fn curl(&self, path: &str) -> Command {
+        let mut curl = Command::new("curl");
+        curl.args("-sSf --noproxy * --aws-sigv4 aws:amz:us-east-1:s3".split(' '))
+            .args(["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"])
+            .args(["-u", &format!("{ACCESS_KEY}:{SECRET}")])
+            .arg(format!("http://127.0.0.1:{}/{BUCKET}{path}", self.port));
+        curl
     }
 }
 
