@@ -187,8 +187,8 @@ pub const APIS: &[Api] = &[
     row!(AddPartitionsToTxnRequest, 0 - 5, cluster => transactions::add_partitions),
     row!(AddOffsetsToTxnRequest, 0 - 4, groups => transactions::add_offsets),
     row!(EndTxnRequest, 0 - 5, producers => transactions::end),
-    row!(WriteTxnMarkersRequest, 1 - 1, logs => transactions::write_markers),
-    row!(TxnOffsetCommitRequest, 0 - 5, groups => groups::txn_offset_commit::handle),
+    row!(WriteTxnMarkersRequest, 1 - 2, logs => transactions::write_markers),
+    row!(TxnOffsetCommitRequest, 0 - 6, groups => groups::txn_offset_commit::handle),
     row!(DescribeAclsRequest, 1 - 3, cluster => security::acls::describe).on_controllers(),
     row!(CreateAclsRequest, 1 - 3, cluster => security::acls::create).on_controllers(),
     row!(DeleteAclsRequest, 1 - 3, cluster => security::acls::delete).on_controllers(),
@@ -281,6 +281,12 @@ pub const APIS: &[Api] = &[
     ),
     row!(AlterShareGroupOffsetsRequest, 0 - 0, groups => groups::share::alter_offsets::handle),
     row!(DeleteShareGroupOffsetsRequest, 0 - 0, groups => groups::share::delete_offsets::handle),
+    row!(
+        StreamsGroupTopologyDescriptionUpdateRequest, 0 - 0,
+        groups => groups::streams_topology_description::handle
+    ),
+    row!(UnregisterControllerRequest, 0 - 0, cluster => cluster::unregister_controller::handle)
+        .on_controllers(),
 ];
 
 /// Parses a Metadata request in place, because many short topic names would take too much memory if

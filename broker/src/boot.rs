@@ -68,6 +68,7 @@ pub enum BootError {
 pub struct NodeDirectories {
     /// The disk of the directory that holds the metadata log.
     pub metadata: Arc<dyn Disk>,
+    pub metadata_id: DirectoryId,
     pub cluster_id: String,
     /// All log directories. Those that cannot be used are already marked as failed.
     pub log_dirs: Vec<Arc<LogDir>>,
@@ -87,6 +88,7 @@ impl NodeDirectories {
         dir.set_has_metadata();
         NodeDirectories {
             metadata: disk,
+            metadata_id: identity.directory_id,
             cluster_id: identity.cluster_id.clone(),
             log_dirs: vec![Arc::new(dir)],
             images: None,
@@ -115,10 +117,13 @@ pub fn wanted(config: &Config) -> Wanted {
 }
 
 /// Returns the settings that this node announces to the quorum leader.
-pub fn quorum_settings(config: &Config) -> QuorumSettings {
+pub fn quorum_settings(config: &Config, directory: Option<DirectoryId>) -> QuorumSettings {
     let replication = &config.replication;
     let address = replication.controller_address.as_ref();
+    // As in Kafka, the voters of a static quorum show no directory id.
+    let is_static_voter = replication.is_controller && !replication.voters.is_empty();
     QuorumSettings {
+        directory_id: directory.filter(|_| !is_static_voter).map(|id| id.0),
         listed_voters: replication.voters.iter().map(|voter| voter.id).collect(),
         address: address
             .filter(|_| replication.is_controller)
@@ -215,7 +220,7 @@ impl BrokerRegistration {
             None => ControllerOptions::single(node, rng.random()),
         };
         options.cluster_id = Some(Arc::from(home.cluster_id.as_str()));
-        options.settings = quorum_settings(config);
+        options.settings = quorum_settings(config, Some(home.metadata_id));
         options.admits_all = config.replication.voters.is_empty();
         options.bootstrap_records = read_bootstrap(&*home.metadata)?;
         options.limits.min_insync_replicas = config.topic_defaults.min_insync_replicas as usize;

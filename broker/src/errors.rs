@@ -178,7 +178,7 @@ error_codes! {
 
     AlterError {
         UnknownKey | RemovedKey | InvalidValue | UnsupportedValue | NotAList | CompactionLag | Group
-            => INVALID_CONFIG,
+            | NullInNewTopic | CordonedByController => INVALID_CONFIG,
         ReadOnly | NotADefault | NullValue | DuplicateKey | Cordon => INVALID_REQUEST,
     }
 

@@ -246,11 +246,12 @@ fn commit_slowly(site: &Site, between: impl Fn()) -> i64 {
     for (topic, partition) in PARTITIONS {
         writer.put(topic, partition, 0, "z");
     }
-    let marker = WritableTxnMarker::default()
+    let mut marker = WritableTxnMarker::default()
         .with_producer_id(writer.1.producer_id.0.into())
         .with_producer_epoch(writer.1.epoch)
-        .with_transaction_result(true)
-        .with_unknown_tagged_field(STAMP_TAG, now_ms().to_be_bytes().to_vec().into());
+        .with_transaction_result(true);
+    let stamp = now_ms().to_be_bytes().to_vec().into();
+    marker.unknown_tagged_fields.insert(STAMP_TAG, stamp);
     ["a", "b"].map(|topic| {
         let to = WritableTxnMarkerTopic::default()
             .with_name(topic_name(topic))

@@ -493,7 +493,8 @@ pub enum ElectLeaderError {
     #[error("no election is needed: the partition already has the requested leader")]
     NotNeeded,
     #[error(
-        "the preferred replica is offline, drained or not in sync, or its disk is stalled or full"
+        "The preferred leader was not available. It is offline, drained or not in sync, or its \
+         disk is stalled or full."
     )]
     NotAvailable,
     #[error("no replica of the partition is available")]
@@ -506,7 +507,7 @@ pub enum ReassignError {
     UnknownPartition,
     #[error(transparent)]
     InvalidAssignment(#[from] AssignmentError),
-    #[error("the partition has {current} replicas, but the reassignment has {wanted}")]
+    #[error("The replication factor is changed from {current} to {wanted}")]
     OtherFactor { current: usize, wanted: usize },
     #[error("no reassignment of the partition is in progress")]
     NotUnderWay,
@@ -521,29 +522,38 @@ pub enum AssignmentError {
     NotConsecutive,
     #[error("partition {partition} has no replica")]
     NoReplica { partition: i32 },
-    #[error("the assignment of partition {partition} lists broker {broker} twice")]
+    #[error("The manual partition assignment includes the broker {broker} more than once.")]
     DuplicateReplica { partition: i32, broker: BrokerId },
-    #[error("partition {partition} is placed on broker {broker}, which is not registered")]
+    #[error(
+        "The manual partition assignment includes broker {broker}, but no such broker is \
+         registered."
+    )]
     UnknownBroker { partition: i32, broker: BrokerId },
     #[error(
         "partition {partition} is placed on broker {broker}, which is cordoned or being \
          decommissioned"
     )]
     Cordoned { partition: i32, broker: BrokerId },
-    #[error("partition {partition} has {replicas} replicas, the others have {expected}")]
+    #[error(
+        "The manual partition assignment includes a partition with {replicas} replica(s), but this \
+         is not consistent with previous partitions, which have {expected} replica(s)."
+    )]
     UnevenReplicas {
         partition: i32,
         replicas: usize,
         expected: usize,
     },
-    #[error("{assigned} replica assignments were given for {added} new partitions")]
+    #[error(
+        "Attempted to add {added} additional partition(s), but only {assigned} assignment(s) were \
+         specified."
+    )]
     WrongCount { assigned: usize, added: i32 },
 }
 
 /// A cluster limit was exceeded. The limits bound the memory use of every node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
 pub enum LimitExceeded {
-    #[error("one request may create at most {max} partitions")]
+    #[error("Excessively large number of partitions per request.")]
     PartitionsPerRequest { max: usize },
     #[error("the cluster holds at most {max} partitions")]
     PartitionsTotal { max: usize },
@@ -600,11 +610,11 @@ pub enum DeleteTopicError {
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
 pub enum CreatePartitionsError {
-    #[error("topic '{name}' does not exist")]
+    #[error("This server does not host this topic-partition.")]
     UnknownTopic { name: Arc<str> },
     #[error("topic '{name}' appears twice in the request")]
     DuplicateInRequest { name: Arc<str> },
-    #[error("topic '{name}' has {current} partitions; {requested} would not be an increase")]
+    #[error("{}", not_an_increase(name, *current, *requested))]
     NotAnIncrease {
         name: Arc<str>,
         current: i32,
@@ -687,4 +697,15 @@ pub enum UpdateFeaturesError {
         current: i16,
         requested: i16,
     },
+}
+
+/// Deployment tools match on both of Kafka's messages.
+fn not_an_increase(name: &str, current: i32, requested: i32) -> String {
+    if current == requested {
+        return format!("Topic already has {current} partition(s).");
+    }
+    format!(
+        "The topic {name} currently has {current} partition(s); {requested} would not be an \
+         increase."
+    )
 }

@@ -380,10 +380,15 @@ impl Controller {
                 _ => None,
             };
             let log_end_offset = last.map(|last| position(last + 1));
+            let settings = match self.announced_nodes.get(id) {
+                _ if *id == raft.id => Some(&self.options.settings),
+                announced => announced.and_then(|node| node.latest.settings.as_ref()),
+            };
             broker_id(*id).map(|id| ReplicaState {
                 id,
                 log_end_offset,
                 silent_ms: None,
+                directory_id: settings.and_then(|settings| settings.directory_id),
             })
         };
         let members = raft.store().members();

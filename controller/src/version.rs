@@ -11,7 +11,7 @@ use std::sync::Arc;
 use ottla_protocol::types::BrokerId;
 use serde::{Deserialize, Serialize};
 
-use crate::command::{Command, ConfigChange, SecurityChange};
+use crate::command::{Command, ConfigChange, NodeChange, SecurityChange};
 use crate::image::MetadataImage;
 use crate::record::{MetadataRecord, SecurityRecord};
 
@@ -71,6 +71,8 @@ impl Level {
     pub const RECENT_APPEND_TIMES: Level = Level(2);
     /// From this level on, followers ask their leaders for a replication stream.
     pub const STREAMS: Level = Level(2);
+    /// `NodeChange::UnregisterController`.
+    pub const UNREGISTERED_CONTROLLERS: Level = Level(2);
     /// The highest level that this release supports.
     pub const NEWEST: Level = Level(2);
 
@@ -143,6 +145,10 @@ impl Command {
             | Command::CreatePartitions { .. }
             | Command::AllocateProducerIds { .. }
             | Command::UpdateFeatures { .. } => Level::BASE,
+            Command::ChangeNode {
+                change: NodeChange::UnregisterController,
+                ..
+            } => Level::UNREGISTERED_CONTROLLERS,
             Command::ChangeNode { .. }
             | Command::HideTopics { .. }
             | Command::UndeleteTopic { .. }

@@ -36,8 +36,8 @@ import org.apache.kafka.common.record.TimestampType;
 import org.apache.kafka.common.record.internal.*;
 
 public class Golden {
-    static final int[] KEYS = {0, 1, 2, 3, 8, 9, 10, 18, 19, 20, 22, 23, 32, 33, 35, 37, 42, 44, 55, 60, 68, 69, 75, 78, 79,
-        80, 85, 87, 88, 89, 90};
+    static final int[] KEYS = {0, 1, 2, 3, 8, 9, 10, 18, 19, 20, 22, 23, 27, 28, 32, 33, 35, 37, 42, 44, 55, 60, 68, 69, 75,
+        78, 79, 80, 85, 87, 88, 89, 90, 93, 94};
 
     public static void main(String[] args) throws Exception {
         Path folder = Path.of(args[0]);

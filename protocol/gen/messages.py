@@ -65,13 +65,11 @@ impl Struct for {name} {{}}
 
 impl Field for {name} {{
     fn read(input: &mut Input) -> Result<Self> {{
-        let value = Self {{ {reads} }};
-        input.skip_tags()?;
-        Ok(value)
+        {read}
     }}
 
     fn write(&self, output: &mut Output) -> Result<()> {{
-{writes}        output.no_tags();
+{writes}        {write_tags}
         Ok(())
     }}
 }}
@@ -102,7 +100,7 @@ IMPORTS = [
     },
     {
         "super": "BrokerId GroupId ProducerId TopicName TransactionalId",
-        "crate::messages::codec": "self Field Input Output Struct require",
+        "crate::messages::codec": "self Field Input Output Struct Tags require",
     },
 ]
 
@@ -219,13 +217,22 @@ def struct(name: str, schema: list[Json], versions: Range) -> str:
     fields = [field for field in fields if field.versions[0] <= field.versions[1]]
     has_own_default = any(field.has_own_default for field in fields)
     values = "".join(f"{field.member}: {field.default}," for field in fields)
+    declarations = "".join(field.declaration() for field in fields)
+    reads = "".join(field.read() for field in fields)
+    read = f"let value = Self {{ {reads} }};\ninput.skip_tags()?;\nOk(value)"
+    write_tags = "output.no_tags();"
+    if name in schemas.WITH_TAGS:
+        declarations += "pub unknown_tagged_fields: Tags,\n"
+        read = f"Ok(Self {{ {reads} unknown_tagged_fields: input.tags()? }})"
+        write_tags = "output.tags(&self.unknown_tagged_fields)?;"
     return STRUCT.format(
         name=name,
         derive_default="" if has_own_default else "Default, ",
         default=DEFAULT.format(name=name, values=values) if has_own_default else "",
-        declarations="".join(field.declaration() for field in fields),
+        declarations=declarations,
         setters="".join(SETTER.format(**vars(field)) for field in fields),
-        reads="".join(field.read() for field in fields),
+        read=read,
+        write_tags=write_tags,
         writes="".join(field.write() for field in fields),
     )
 

@@ -35,7 +35,11 @@ GENERATED = {
     "ShareFetch": ["Request", "Response"],
     "StreamsGroupDescribe": ["Request", "Response"],
     "StreamsGroupHeartbeat": ["Request", "Response"],
+    "StreamsGroupTopologyDescriptionUpdate": ["Request", "Response"],
+    "TxnOffsetCommit": ["Request", "Response"],
+    "UnregisterController": ["Request", "Response"],
     "WriteShareGroupState": ["Request", "Response"],
+    "WriteTxnMarkers": ["Request", "Response"],
 }
 
 # The last version kafka-protocol 0.18 (schemas of Kafka 4.1) can decode, where it is not the
@@ -43,15 +47,10 @@ GENERATED = {
 # structs.
 CRATE_MAX = {
     "InitProducerId": 5,
-    "WriteTxnMarkers": 1,
-    "TxnOffsetCommit": 5,
     "BrokerHeartbeat": 1,
 }
-# APIs kafka-protocol 0.18 does not have. They are left out unless they are in `GENERATED`.
-CRATE_MISSING = {
-    "StreamsGroupTopologyDescriptionUpdate",
-    "UnregisterController",
-}
+# The generated structs that keep unknown tagged fields, because Ottla's private tags are in them.
+WITH_TAGS = {"WritableTxnMarker"}
 
 
 def jar() -> Path:
@@ -108,6 +107,6 @@ def load() -> list[Api]:
     for name, request in messages.items():
         api = name.removesuffix("Request")
         dead = request["validVersions"] == "none"
-        if name.endswith("Request") and not dead and (api in GENERATED or api not in CRATE_MISSING):
+        if name.endswith("Request") and not dead:
             apis.append(Api(request, messages[api + "Response"]))
     return sorted(apis, key=lambda api: api.key)

@@ -89,8 +89,9 @@ kinds! {
         "remove the named cause, and it continues by itself";
     MOVES_STARVED "moves_starved" Degraded
         "1 throttled replica is not catching up" | "{count} throttled replicas are not catching up"
-        "raise the limit above the rate of the producers, with `ottla cluster moves --rate` or \
-         `kafka-reassign-partitions --additional --throttle`";
+        "raise the limit above the rate of the producers, with `ottla cluster moves --rate`, or \
+         set leader.replication.throttled.rate and follower.replication.throttled.rate with \
+         `ottla cluster config --broker ID`";
     MOVES_STALLED "moves_stalled" Degraded
         "The new replica of 1 move has copied nothing for 30 s"
         | "The new replicas of {count} moves have copied nothing for 30 s"
@@ -106,14 +107,13 @@ kinds! {
     PARTITIONS_OFFLINE "partitions_offline" Unavailable
         "1 partition has no leader, so it cannot be read or written"
         | "{count} partitions have no leader, so they cannot be read or written"
-        "start the brokers that they wait for, or run `kafka-leader-election --election-type \
-         unclean`, which may lose records";
+        "start the brokers that they wait for, or run `ottla cluster elect --unclean`, which \
+         may lose records";
     PARTITIONS_COMPARING_LOGS "partitions_comparing_logs" Unavailable
         "1 partition has no leader until its replicas have compared their logs"
         | "{count} partitions have no leader until their replicas have compared their logs"
         "start the brokers that they wait for now, because the election does not wait for all of \
-         them indefinitely; or run `kafka-leader-election --election-type unclean`, which \
-         may lose records";
+         them indefinitely; or run `ottla cluster elect --unclean`, which may lose records";
     PARTITIONS_BEHIND_TIER "partitions_behind_tier" Unavailable
         "1 partition refuses writes and reads until its leader has caught up with the tier"
         | "{count} partitions refuse writes and reads until their leader has caught up with the \

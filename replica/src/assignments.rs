@@ -50,7 +50,7 @@ use crate::partition::map::{HostedTopic, PartitionMap};
 use crate::partition::{
     Assignment, Configured, NewPartition, Partition, PartitionContext, flush_policy,
 };
-use crate::strays::Strays;
+use crate::strays::{self, Strays};
 use crate::trust::Trust;
 
 /// After creating this many logs of a topic, the broker returns its free pages to the system.
@@ -62,7 +62,7 @@ pub struct MetadataApplier {
     pub node_id: BrokerId,
     pub metadata: Arc<MetadataCache>,
     pub(crate) config: Arc<Config>,
-    pub(crate) live_config: Arc<LiveConfig>,
+    pub live_config: Arc<LiveConfig>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) partitions: Arc<PartitionMap>,
     pub(crate) partition_context: Arc<PartitionContext>,
@@ -318,7 +318,7 @@ fn host_topic(
         applier.partitions.insert(Arc::clone(&hosted));
     }
     for partition in reassigned {
-        remove_replica(applier, listener, topic, &partition, now);
+        remove_replica(applier, listener, image, topic, &partition, now);
     }
     listener.hosted(&hosted);
     if are_many {
@@ -327,18 +327,28 @@ fn host_topic(
     }
 }
 
-/// Stops a replica that was reassigned to other brokers and deletes its log.
+/// Stops a replica that was reassigned to other brokers and deletes its log. A log that may have
+/// the only copy of some records becomes a stray instead, as it would at a start.
 fn remove_replica(
     applier: &Arc<MetadataApplier>,
     listener: &dyn PartitionListener,
+    image: &MetadataImage,
     topic: &TopicImage,
     partition: &Arc<Partition>,
     now: Instant,
 ) {
     tracing::info!(
         ?partition,
-        "the partition was reassigned to other brokers; deleting the local replica"
+        "the partition was reassigned to other brokers; removing the local replica"
     );
+    // A replica that was in sync after the election has been compared with the elected leader.
+    let before = applier.metadata.image();
+    let before = before.topics.partition(topic.id, partition.index);
+    let in_sync_at = before
+        .filter(|p| p.isr.contains(&applier.node_id))
+        .map(|p| p.leader_epoch);
+    let election = image.topics.last_unsafe_election(topic.id, partition.index);
+    let is_unchecked = election.is_some_and(|election| in_sync_at < Some(election.leader_epoch));
     let assigned = &topic.partitions[partition.index as usize];
     apply_role(applier, partition, assigned, now);
     applier.following.set(partition, None);
@@ -349,7 +359,19 @@ fn remove_replica(
     let dir = Arc::clone(&place);
     let applier = Arc::clone(applier);
     let partition = Arc::clone(partition);
-    place.run_on_disk_queue(move || remove_logs(&applier, &dir, &[partition], Reason::Replication));
+    place.run_on_disk_queue(move || {
+        let folder = layout::partition_dir(&partition.name());
+        let is_kept = dir.is_online()
+            && dir.disk.exists(&folder).unwrap_or(true)
+            && (is_unchecked || strays::has_quarantine(&*dir.disk, &folder));
+        if !is_kept {
+            return remove_logs(&applier, &dir, &[partition], Reason::Replication);
+        }
+        if let Err(error) = partition.close() {
+            tracing::error!(?partition, %error, "could not close the log of a removed replica");
+        }
+        set_aside(&applier, &partition.log_dir(), &folder);
+    });
 }
 
 /// Makes the replica leader or follower. If its disk is stalled, the change is queued; the
@@ -695,11 +717,12 @@ fn flush_timing(topic: &TopicConfig) -> FlushTiming {
 pub fn log_config(applier: &MetadataApplier, topic: &TopicConfig) -> LogConfig {
     let live = applier.live_config.get();
     LogConfig {
-        segment_size_bytes: topic.segment_bytes,
+        segment_size_bytes: topic.internal_segment_bytes.unwrap_or(topic.segment_bytes),
         segment_ms: max_segment_ms(topic),
         segment_index_bytes: topic.segment_index_bytes,
         index_interval_bytes: topic.index_interval_bytes,
         max_message_bytes: topic.max_message_bytes,
+        max_decompressed_record_bytes: topic.max_decompressed_message_bytes,
         timestamp_type: match topic.message_timestamp_type {
             TimestampType::CreateTime => BatchTimestampType::CreateTime,
             TimestampType::LogAppendTime => BatchTimestampType::LogAppendTime,

@@ -346,6 +346,14 @@ impl LogDir {
         self.cordoned.load(Ordering::Acquire)
     }
 
+    /// Returns the path by which Kafka's protocol names the directory.
+    pub fn absolute_path(&self) -> String {
+        match std::path::absolute(&*self.path) {
+            Ok(path) if *self.path != *IN_MEMORY => path.to_string_lossy().into_owned(),
+            _ => self.path.to_string(),
+        }
+    }
+
     /// Notes that a log could not be closed, so the next startup must recover this directory's
     /// logs.
     pub fn set_unclean(&self) {
@@ -419,6 +427,11 @@ impl Drop for DirAssignment {
     }
 }
 
+/// The path of a log directory that is only in memory.
+pub const IN_MEMORY: &str = "memory";
+/// A broker remembers the requested directories of this many future replicas.
+const PREFERRED_MAX: usize = 10_000;
+
 /// The log directories in configuration order; there is at least one. Clones share the same
 /// directories.
 #[derive(Clone)]
@@ -426,6 +439,8 @@ pub struct LogDirs {
     dirs: Vec<Arc<LogDir>>,
     /// Serialises placement, so that each choice sees the result of the previous one.
     placing: Arc<Mutex<()>>,
+    /// The directories that were requested for replicas which do not exist yet.
+    preferred: Arc<Mutex<BTreeMap<TopicPartition, Arc<LogDir>>>>,
 }
 
 impl LogDirs {
@@ -437,6 +452,7 @@ impl LogDirs {
         LogDirs {
             dirs,
             placing: Arc::default(),
+            preferred: Arc::default(),
         }
     }
 
@@ -491,7 +507,32 @@ impl LogDirs {
     }
 
     pub fn by_path(&self, path: &str) -> Option<&Arc<LogDir>> {
-        self.dirs.iter().find(|dir| *dir.path == *path)
+        self.dirs
+            .iter()
+            .find(|dir| *dir.path == *path || dir.absolute_path() == path)
+    }
+
+    /// Requests that a replica be created in `dir`, if this broker gets it.
+    pub fn prefer(&self, name: TopicPartition, dir: &Arc<LogDir>) {
+        let mut preferred = self.preferred.lock();
+        if preferred.len() >= PREFERRED_MAX {
+            preferred.pop_first();
+        }
+        preferred.insert(name, Arc::clone(dir));
+    }
+
+    /// Like [`LogDirs::place`], but takes the replica's requested directory if that is usable.
+    pub(crate) fn place_replica(&self, name: &TopicPartition) -> Option<DirAssignment> {
+        let preferred = self.preferred.lock().remove(name);
+        let usable = preferred.filter(|dir| {
+            dir.is_online()
+                && !dir.is_cordoned()
+                && !dir.hang.hangs()
+                && dir.space.state().takes_records()
+        });
+        usable
+            .map(|dir| dir.dir_assignment())
+            .or_else(|| self.place())
     }
 
     /// Chooses the directory for a new partition: the first with the fewest partitions. Cordoned,

@@ -40,6 +40,7 @@ const SYNC_EVERY_BYTES: u64 = 64 << 20;
 /// than the last, unless producers are faster than the copy.
 const ROUNDS_MAX: u32 = 1_000_000;
 const QUIET_STEP: Duration = Duration::from_millis(1);
+const THROTTLE_STEP: Duration = Duration::from_millis(250);
 const QUIET_MAX: Duration = Duration::from_secs(10);
 /// The delay before a postponed move is retried.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -144,7 +145,9 @@ impl Task for MoverTask {
                 number: request.number,
                 executor,
                 throttle: Throttle::new(rate as f64, self.clock.now()),
+                rate,
                 name: partition.name(),
+                truncations: 0,
             };
             match running.run() {
                 Err(error) if error.is_retriable() => {
@@ -183,7 +186,11 @@ struct Move<'a> {
     number: u64,
     executor: &'a dyn Executor,
     throttle: Throttle,
+    /// The limit of `throttle`, in bytes per second.
+    rate: u64,
     name: TopicPartition,
+    /// The log's count of truncations when the copy began.
+    truncations: u64,
 }
 
 impl Move<'_> {
@@ -230,8 +237,9 @@ impl Move<'_> {
     }
 
     /// Creates the empty copy, starting at the offset of the log's first batch.
-    fn begin(&self, to: &Arc<LogDir>, folder: &str) -> Result<Log, MoveError> {
+    fn begin(&mut self, to: &Arc<LogDir>, folder: &str) -> Result<Log, MoveError> {
         let first = self.partition.batches(None, 1)?;
+        self.truncations = first.truncations;
         let bytes = bytes_of(&first.data).map_err(reading)?;
         let from = Log::first_batch_offset(&bytes).unwrap_or(first.log_end_offset);
         let disk = Arc::clone(&to.disk);
@@ -259,12 +267,23 @@ impl Move<'_> {
         Ok(())
     }
 
+    /// Waits in short steps, so that a new limit or a cancellation applies soon.
     fn wait_for_throttle(&mut self, copied: u64) -> Result<(), MoveError> {
-        let wait = self.throttle.passed(copied, self.task.clock.now());
-        if wait.is_zero() || self.executor.sleep(wait) {
-            Ok(())
-        } else {
-            Err(MoveError::NotWanted)
+        let mut wait = self.throttle.passed(copied, self.task.clock.now());
+        loop {
+            let rate = self.task.live_config.get().alter_log_dirs_bytes_per_second;
+            if std::mem::replace(&mut self.rate, rate) != rate {
+                self.throttle = Throttle::new(rate as f64, self.task.clock.now());
+                return Ok(());
+            }
+            if wait.is_zero() {
+                return Ok(());
+            }
+            let step = wait.min(THROTTLE_STEP);
+            if !self.executor.sleep(step) || self.partition.destination(self.number).is_none() {
+                return Err(MoveError::NotWanted);
+            }
+            wait -= step;
         }
     }
 
@@ -273,6 +292,10 @@ impl Move<'_> {
         let batches = self
             .partition
             .batches(Some(copy.log_end_offset()), STEP_BYTES)?;
+        if batches.truncations != self.truncations {
+            // The copy may have records that the log has dropped, so the move begins again.
+            return Err(MoveError::Later);
+        }
         let bytes = bytes_of(&batches.data).map_err(reading)?;
         to.admit(bytes.len() as u64)?;
         let from = copy.log_end_offset();

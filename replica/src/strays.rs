@@ -5,7 +5,7 @@
 //! this replica after the log's last leader epoch, or if an operator requests it. A topic's absence
 //! from the metadata proves nothing, because the node may have been started with a different
 //! metadata log. The metadata is recent enough, because it contains this process's registration
-//! before any folder is found.
+//! before any folder is found. A log that may have records which an unsafe election lost is kept.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_controller::MetadataImage;
+use ottla_controller::record::UnsafeElection;
 use ottla_protocol::health::StrayFolder;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, TopicPartition};
 use ottla_storage::checkpoint::{LEADER_EPOCHS, read_leader_epochs};
@@ -217,17 +218,29 @@ fn reason_to_keep(
     let Some(removed_at) = image.removals.removed_at(topic_id, index, me) else {
         return Some("no move away from this broker is recorded");
     };
-    if disk
-        .exists(&format!("{folder}/{QUARANTINE}"))
-        .unwrap_or(true)
-    {
+    if has_quarantine(disk, folder) {
         return Some("it has a quarantine folder");
     }
+    let election = image.topics.last_unsafe_election(topic_id, index);
     match last_leader_epoch(disk, folder) {
+        Some(last) if predates(last, election) => {
+            Some("it may have records that a forced election has lost")
+        }
         Some(last) if last < removed_at => None,
         Some(_) => Some("its log is newer than the recorded move"),
         None => Some("its last leader epoch cannot be read"),
     }
+}
+
+pub(crate) fn has_quarantine(disk: &dyn Disk, folder: &str) -> bool {
+    disk.exists(&format!("{folder}/{QUARANTINE}"))
+        .unwrap_or(true)
+}
+
+/// Whether a log that ends in the epoch `last` has records, and none from after that election. It
+/// may then never have been compared with the log of the elected leader.
+fn predates(last: LeaderEpoch, election: Option<UnsafeElection>) -> bool {
+    last != LeaderEpoch::NONE && election.is_some_and(|election| last < election.leader_epoch)
 }
 
 /// `LeaderEpoch::NONE` for an empty log; `None` if the log cannot be read.

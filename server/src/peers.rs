@@ -24,6 +24,7 @@ use ottla_controller::raft::InitialController;
 use ottla_controller::version::Version;
 use ottla_controller::{Command, CommandReply, Refusal};
 use ottla_protocol::types::{BrokerId, Offset};
+use ottla_storage::layout::DirectoryId;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{mpsc, watch};
 use uuid::Uuid;
@@ -68,6 +69,8 @@ pub(crate) struct Network {
     authenticator: Arc<PeerAuthenticator>,
     node: BrokerId,
     pub(crate) incarnation: Uuid,
+    /// The id of the metadata directory, once that is open.
+    pub(crate) directory_id: OnceLock<DirectoryId>,
     session: Duration,
     answers_at: Option<(String, u16)>,
     /// Whether this node may vote in the metadata quorum.
@@ -128,6 +131,7 @@ impl Network {
             addresses: named.chain(unnamed).map(Arc::new).collect(),
             initial_controllers: OnceLock::new(),
             learned: Mutex::default(),
+            directory_id: OnceLock::new(),
             node,
             incarnation,
             membership: Mutex::new((MembershipState::Starting, None)),
@@ -301,6 +305,7 @@ impl Network {
             version: Version::current(),
             settings: Some(ottla_broker::boot::quorum_settings(
                 &self.authenticator.config,
+                self.directory_id.get().copied(),
             )),
             voter_addresses: event_queue
                 .map(|queue| queue.voter_addresses())

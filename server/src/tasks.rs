@@ -171,7 +171,7 @@ fn certificates(context: &ServerContext) -> Tasks {
     let certificates = Arc::clone(&broker.certificates);
     let config = Arc::clone(&broker.replicas.live_config);
     every(CERTIFICATE_CHECK_INTERVAL, move || {
-        certificates.reload(&config.get())
+        certificates.reload(&config)
     })
 }
 

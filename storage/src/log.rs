@@ -141,6 +141,8 @@ pub struct LogConfig {
     pub segment_index_bytes: u32,
     pub index_interval_bytes: u32,
     pub max_message_bytes: u32,
+    /// The limit for one record of a compressed batch, after decompression.
+    pub max_decompressed_record_bytes: Option<u32>,
     pub timestamp_type: TimestampType,
     pub timestamp_before_max_ms: i64,
     pub timestamp_after_max_ms: i64,
@@ -179,6 +181,7 @@ impl Default for LogConfig {
             segment_index_bytes: 10 << 20,
             index_interval_bytes: 4_096,
             max_message_bytes: 1_048_588,
+            max_decompressed_record_bytes: None,
             timestamp_type: TimestampType::CreateTime,
             timestamp_before_max_ms: i64::MAX,
             timestamp_after_max_ms: 60 * 60 * 1_000,

@@ -19,10 +19,13 @@ APIs that Ottla does not implement are not in the table. GetTelemetrySubscriptio
 PushTelemetry are advertised only while a
 [subscription](../operate/monitoring.md#metrics-of-clients) exists.
 
+A controller listener serves the APIs that are marked in the last column, for tools with
+[`--bootstrap-controller`](../operate/cluster.md#administer-the-controllers).
+
 This page is generated from the table in `broker/src/api.rs`.
 
-| key | API | versions | flexible from | [rights](permissions.md) required |
-|--:|---|---|--:|---|
+| key | API | versions | flexible from | [rights](permissions.md) required | controllers |
+|--:|---|---|--:|---|---|
 ";
 
 /// Returns the list of fuzz targets. Each line has the key, name, minimum and maximum version of
@@ -47,10 +50,11 @@ pub fn page() -> String {
         let rights = Vec::from_iter(api.rights.iter().map(ToString::to_string)).join(", ");
         let _ = writeln!(
             page,
-            "| {} | {} | {} | {flexible} | {rights} |",
+            "| {} | {} | {} | {flexible} | {rights} | {} |",
             api.key,
             api.name,
-            versions(api)
+            versions(api),
+            if api.is_on_controllers { "yes" } else { "" }
         );
     }
     page

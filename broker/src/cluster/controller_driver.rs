@@ -451,7 +451,16 @@ impl ControllerDriver {
         self.publish_quorum_state(&quorum, now);
         if !events.is_empty() {
             crate::observe::changes::log_quorum(&self.event_queue.quorum.load(), &quorum);
+            let members = |it: &QuorumState| (it.voters.len(), it.observers.len());
+            let has_other_members = members(&quorum) != members(&self.event_queue.quorum.load());
             self.event_queue.quorum.store(Arc::new(quorum));
+            // The other nodes answer DescribeQuorum from the leader's last greeting.
+            if has_other_members
+                && self.controller.is_leader()
+                && let Some(cluster_peers) = &self.cluster_peers
+            {
+                cluster_peers.peers.greet();
+            }
             *self.event_queue.voter_addresses.lock() = self.controller.voter_addresses();
             let applied = self.controller.image().applied;
             self.event_queue.applied.store(applied.0, Ordering::Release);

@@ -14,7 +14,10 @@ pub(crate) fn addresses(config: &Config, image: &MetadataImage) -> BTreeMap<Brok
         port,
     };
     let replication = &config.replication;
-    let listed = replication.voters.iter();
+    let listed = replication
+        .voters
+        .iter()
+        .filter(|voter| image.nodes.of(voter.id).votes != Some(false));
     let listed = listed.map(|voter| (voter.id, address(&voter.host, voter.port)));
     let recorded = image.nodes.iter().filter_map(|(id, state)| {
         let recorded = state.controller_address.as_ref()?;

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
+use ottla_controller::record::ConfigResource;
 use ottla_controller::{Command, CommandReply, MetadataDelta, MetadataImage};
 use ottla_metrics::Metrics;
 use ottla_protocol::types::Offset;
@@ -21,6 +22,7 @@ use parking_lot::Mutex;
 use crate::broker::Broker;
 use crate::cluster::controller_handle::{ControllerHandle, Done};
 use crate::observe::changes;
+use crate::security::certificates::Certificates;
 use crate::services::links::Runner;
 
 /// The maximum number of steps that may be queued during startup.
@@ -147,6 +149,11 @@ impl Publisher {
                     );
                     changes::log_metadata(&last, &image, &delta);
                     assignments::apply(applier, &targets.listener, &image, &delta, now);
+                    // A new key store is in use when its change is answered.
+                    let own = ConfigResource::Broker(applier.node_id);
+                    if delta.configs_changed.contains(&own) {
+                        targets.certificates.reload(&applier.live_config);
+                    }
                     if !Arc::ptr_eq(&last.configs, &image.configs)
                         && let Some(links) = &targets.links
                     {
@@ -186,6 +193,7 @@ struct Targets {
     metrics: Arc<Metrics>,
     listener: Arc<dyn PartitionListener>,
     links: Option<Arc<dyn Runner>>,
+    certificates: Arc<Certificates>,
     controller: Arc<dyn ControllerHandle>,
 }
 
@@ -196,6 +204,7 @@ impl Targets {
             metrics: Arc::clone(&broker.replicas.metrics),
             listener: broker.partition_listener(),
             links: broker.links.clone(),
+            certificates: Arc::clone(&broker.certificates),
             controller: Arc::clone(&broker.controller),
         }
     }

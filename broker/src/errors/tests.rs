@@ -135,9 +135,9 @@ fn rows() -> Vec<(Box<dyn ToErrorCode>, ErrorCode)> {
         AlterError::UnknownKey { key: key(), suggestion: Some("retention.ms") } => INVALID_CONFIG;
         AlterError::RemovedKey { key: key(), why: "it was dropped" } => INVALID_CONFIG;
         AlterError::InvalidValue { key: key(), problem: ValueError::Empty } => INVALID_CONFIG;
-        AlterError::NotAList { key: key() } => INVALID_CONFIG;
+        AlterError::NotAList { key: key(), operation: "APPEND" } => INVALID_CONFIG;
         AlterError::CompactionLag { min_ms: 2, max_ms: 1 } => INVALID_CONFIG;
-        AlterError::Group(GroupConfigError::TooSmall { key: "a", bound: "b" }) => INVALID_CONFIG;
+        AlterError::Group(GroupConfigError::TooSmall { key: "a", bound: key() }) => INVALID_CONFIG;
         AlterError::ReadOnly { key: key() } => INVALID_REQUEST;
         AlterError::NotADefault { key: key() } => INVALID_REQUEST;
         AlterError::NullValue { key: key() } => INVALID_REQUEST;

@@ -9,4 +9,5 @@ pub mod partition_reassignments;
 pub mod raft_voters;
 pub mod telemetry;
 pub mod unregister_broker;
+pub mod unregister_controller;
 pub mod update_features;

@@ -16,6 +16,7 @@ pub mod offset_fetch;
 pub mod share;
 pub mod streams_group_describe;
 pub mod streams_group_heartbeat;
+pub mod streams_topology_description;
 pub mod sync_group;
 pub mod txn_offset_commit;
 

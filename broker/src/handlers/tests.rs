@@ -105,6 +105,8 @@ fn every_answer_fits_every_version_it_is_served_in() {
         DescribeShareGroupOffsetsRequest
         AlterShareGroupOffsetsRequest
         DeleteShareGroupOffsetsRequest
+        StreamsGroupTopologyDescriptionUpdateRequest
+        UnregisterControllerRequest
     );
     for api in APIS {
         assert!(

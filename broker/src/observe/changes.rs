@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use ottla_controller::image::PartitionImage;
 use ottla_controller::{MetadataDelta, MetadataImage, QuorumState};
 use ottla_metrics::Metrics;
-use ottla_protocol::types::{BrokerId, LeaderEpoch};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, TopicId};
 
 /// The maximum number of partitions described in one line. At level `debug`, each partition also
 /// gets its own line.
@@ -108,10 +108,7 @@ fn partition_events(
             let Some((before, after)) = last.partition(*index).zip(topic.partition(*index)) else {
                 continue;
             };
-            let unclean = next.topics.last_unsafe_election(*id, *index);
-            let unclean = unclean
-                .filter(|one| one.is_unclean)
-                .map(|one| one.leader_epoch);
+            let unclean = last_unclean_election(next, *id, *index);
             for event in events(before, after, unclean) {
                 let text = || format!("{}-{index} {}", topic.name, describe(event, before, after));
                 tracing::debug!(?event, "{}", text());
@@ -187,7 +184,14 @@ fn describe(event: Event, before: &PartitionImage, after: &PartitionImage) -> St
     }
 }
 
-/// Counts the ISR shrinks and expansions of the partitions that this broker leads in `next`.
+/// Returns the leader epoch of a partition's last unclean election, if one is recorded.
+fn last_unclean_election(image: &MetadataImage, id: TopicId, index: i32) -> Option<LeaderEpoch> {
+    let election = image.topics.last_unsafe_election(id, index)?;
+    election.is_unclean.then_some(election.leader_epoch)
+}
+
+/// Counts the ISR shrinks, ISR expansions and unclean elections of the partitions that this broker
+/// leads in `next`.
 pub(crate) fn count_isr_changes(
     metrics: &Metrics,
     node_id: BrokerId,
@@ -196,16 +200,20 @@ pub(crate) fn count_isr_changes(
     delta: &MetadataDelta,
 ) {
     for (id, indexes) in &delta.partitions_changed {
-        let Some((last, next)) = last.topics.by_id(*id).zip(next.topics.by_id(*id)) else {
+        let Some((last, topic)) = last.topics.by_id(*id).zip(next.topics.by_id(*id)) else {
             continue;
         };
-        let pairs = indexes
-            .iter()
-            .filter_map(|index| last.partition(*index).zip(next.partition(*index)));
-        for (last, next) in pairs.filter(|(_, next)| next.leader == node_id) {
-            let shrank = last.isr.iter().any(|id| !next.isr.contains(id));
-            let grew = next.isr.iter().any(|id| !last.isr.contains(id));
-            metrics.isr_changed(shrank, grew);
+        for index in indexes {
+            let pair = last.partition(*index).zip(topic.partition(*index));
+            let Some((before, after)) = pair.filter(|(_, after)| after.leader == node_id) else {
+                continue;
+            };
+            let unclean = last_unclean_election(next, *id, *index);
+            let has = |event| events(before, after, unclean).any(|found| found == event);
+            metrics.isr_changed(has(Event::IsrShrank), has(Event::IsrExpanded));
+            if has(Event::UncleanElection) {
+                metrics.elected_uncleanly();
+            }
         }
     }
 }

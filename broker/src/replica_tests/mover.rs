@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ottla_controller::record::MetadataRecord;
 use ottla_controller::tier::{TierIndex, TierState};
+use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::messages::alter_replica_log_dirs_request::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic,
 };
@@ -14,12 +15,12 @@ use ottla_protocol::messages::describe_log_dirs_response::DescribeLogDirsPartiti
 use ottla_protocol::messages::{
     AlterReplicaLogDirsRequest, DeleteTopicsRequest, DescribeLogDirsRequest, StrBytes, TopicName,
 };
-use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 use ottla_storage::disk::Disk;
 use ottla_storage::disk::memory::{Crash, InjectedError, Injection, MemoryDisk, Operation};
 
 use ottla_replica::deletion::{Guards, Reason, decide};
-use ottla_replica::partition::Partition;
+use ottla_replica::partition::{Divergence, LeaderOffsets, Partition};
 use ottla_replica::testing::run_with;
 
 use crate::handlers::testing::TestBroker;
@@ -250,6 +251,87 @@ fn a_move_keeps_to_the_rate_that_is_set() {
         waited > Duration::from_millis(copied / 2),
         "{waited:?} for {copied}"
     );
+}
+
+/// Makes the partition a follower of broker 2, or leaves it alone on this broker again.
+fn set_replicas(test: &TestBroker, replicas: &[i32], epoch: i32) {
+    let id = TopicId(test.topic_id("t"));
+    let mut p = test.image().topics.partition(id, 0).unwrap().clone();
+    p.replicas = replicas.iter().copied().map(BrokerId).collect();
+    p.isr = p.replicas.clone();
+    p.leader = p.replicas[0];
+    p.leader_epoch = LeaderEpoch(epoch);
+    p.partition_epoch.0 += 1;
+    test.apply_records(&[p.into_record(id, 0)]);
+}
+
+#[test]
+fn a_moved_follower_still_takes_the_records_of_earlier_epochs() {
+    let test = with_records(5);
+    set_replicas(&test, &[2, 1], 3);
+    assert_eq!(ask(&test, "/data1"), 0);
+    run(&test);
+
+    let mut batch = BatchBuilder::new();
+    batch.append(1, None, None, &[]);
+    let mut batches = vec![batch.build().unwrap()];
+    batches[0].stamp(Offset(5), LeaderEpoch(0));
+    let offsets = LeaderOffsets {
+        high_watermark: Offset(6),
+        log_start_offset: Offset::ZERO,
+        append_metadata: None,
+        removals: None,
+    };
+    let follower = partition(&test);
+    follower
+        .append_as_follower(LeaderEpoch(3), batches, offsets, test.broker.clock.times())
+        .unwrap();
+    let position = follower.follow_from().unwrap();
+    assert_eq!(
+        (position.offset, position.last_epoch),
+        (Offset(6), LeaderEpoch(0))
+    );
+}
+
+#[test]
+fn records_that_are_truncated_during_a_move_do_not_return_with_the_copy() {
+    for appended in [30, 10] {
+        let test = with_records(300);
+        test.set_config(
+            4,
+            "1",
+            "replica.alter.log.dirs.io.max.bytes.per.second",
+            "1000",
+        );
+        assert_eq!(ask(&test, "/data1"), 0);
+        let mut end = Some(Offset(280));
+        let diverge = |_| {
+            if let Some(end_offset) = end.take() {
+                set_replicas(&test, &[2, 1], 3);
+                let divergence = Divergence {
+                    epoch: LeaderEpoch(0),
+                    end_offset,
+                    overruled: Some(end_offset),
+                    unsafe_election: None,
+                };
+                partition(&test)
+                    .truncate_to_leader(LeaderEpoch(3), divergence, 0)
+                    .unwrap();
+                set_replicas(&test, &[1], 4);
+                for n in 0..appended {
+                    test.append("t", 0, &[&value(1_000 + n)]);
+                }
+                test.sync("t", 0);
+            }
+            true
+        };
+        run_with(&mut test.replicas.mover_task(), test.now, diverge);
+        run_with(&mut test.replicas.mover_task(), test.now, |_| true);
+        settle(&test);
+        assert!(test.disks[1].exists("t-0").unwrap());
+        let expected = (0..280).chain(1_000..1_000 + appended);
+        assert!(values(&test).into_iter().eq(expected.map(value)));
+    }
 }
 
 #[test]

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use ottla_controller::MetadataImage;
-use ottla_controller::record::{MetadataRecord, PartitionEpoch, PartitionRecord};
+use ottla_controller::record::{MetadataRecord, PartitionEpoch, PartitionRecord, UnsafeElection};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, TopicId};
 use ottla_replica::flusher::Job;
 use ottla_storage::disk::Disk as _;
@@ -137,12 +137,45 @@ fn a_replica_that_is_only_absent_from_the_metadata_is_kept() {
     assert_eq!(reasons(&test), expected);
 }
 
+/// Applies the records to the running broker, or while it is down.
+fn after(test: TestBroker, is_running: bool, records: &[MetadataRecord]) -> TestBroker {
+    if !is_running {
+        return restart(test, |image| records.iter().for_each(|it| image.apply(it)));
+    }
+    test.apply_records(records);
+    test.settle();
+    keep_house(&test);
+    test
+}
+
 #[test]
 fn quarantined_records_are_kept_after_a_move() {
-    let (test, id) = with_record("t");
-    test.disk.create_dir("t-0/quarantine").unwrap();
-    let test = restart(test, |image| image.apply(&moved_to(2, id, 9)));
-    assert_eq!(reasons(&test), ["it has a quarantine folder"]);
+    for is_running in [false, true] {
+        let (test, id) = with_record("t");
+        test.disk.create_dir("t-0/quarantine").unwrap();
+        let test = after(test, is_running, &[moved_to(2, id, 9)]);
+        assert_eq!(reasons(&test), ["it has a quarantine folder"]);
+    }
+}
+
+#[test]
+fn a_log_that_has_missed_an_unclean_election_is_kept_after_a_move() {
+    let kept = ["it may have records that a forced election has lost"];
+    for is_running in [false, true] {
+        for (epoch, expected) in [(1, &[][..]), (2, &kept[..])] {
+            let (test, topic_id) = with_record("t");
+            let election = MetadataRecord::UnsafeElection {
+                topic_id,
+                partition: 0,
+                election: UnsafeElection {
+                    leader_epoch: LeaderEpoch(epoch),
+                    is_unclean: true,
+                },
+            };
+            let test = after(test, is_running, &[election, moved_to(2, topic_id, 3)]);
+            assert_eq!(reasons(&test), expected, "running: {is_running}");
+        }
+    }
 }
 
 #[test]

@@ -11,6 +11,7 @@ use arc_swap::ArcSwap;
 use ottla_client::blocking::Access;
 use ottla_config::{Config, ListenerName};
 use ottla_metrics::CertificateSample;
+use ottla_replica::live_config::LiveConfig;
 use ottla_security::tls::{Material, Server, Settings, TlsError, explain};
 use parking_lot::Mutex;
 use rustls::ClientConfig;
@@ -22,6 +23,7 @@ use crate::observe::log_rate_limiter::LogRateLimiter;
 pub struct Certificates {
     listeners: BTreeMap<ListenerName, ListenerCertificates>,
     refused: LogRateLimiter,
+    reloading: Mutex<()>,
 }
 
 struct ListenerCertificates {
@@ -96,11 +98,18 @@ impl Certificates {
             listeners.insert(name.clone(), ListenerCertificates { configs, last });
         }
         let refused = LogRateLimiter::default();
-        Ok(Certificates { listeners, refused })
+        Ok(Certificates {
+            listeners,
+            refused,
+            reloading: Mutex::default(),
+        })
     }
 
     /// Reloads the certificates. Reads files, so it may block on the disk.
-    pub fn reload(&self, config: &Config) {
+    pub fn reload(&self, config: &LiveConfig) {
+        // Otherwise a periodic reload could restore the stores of an earlier configuration.
+        let _reloading = self.reloading.lock();
+        let config = &config.get();
         for (name, settings) in &config.tls.listeners {
             if let Some(listener) = self.listeners.get(name) {
                 listener.reload(name, settings, uses(config, name));

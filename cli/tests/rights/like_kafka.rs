@@ -284,7 +284,8 @@ fn of_transactions(asking: &mut Asking<'_>) {
         WriteTxnMarkersRequest(..) { markers = Vec::new(),
             markers[topics[name = text(it.name), partition_indexes = vec![7]]] }
         TxnOffsetCommitRequest(..) { transactional_id = text("open"), group_id = text("open"),
-            producer_id = stranger, topics[name = text(it.name), partitions[partition_index = 7]] }
+            producer_id = stranger,
+            topics[name = text(it.name), topic_id = it.id, partitions[partition_index = 7]] }
         DescribeTransactionsRequest(..) { transactional_ids = vec![text(it.name)] }
         ListTransactionsRequest(..) {}
     }
@@ -312,6 +313,8 @@ fn of_the_cluster(asking: &mut Asking<'_>) {
             topics[topic_name = text("__cluster_metadata"), partitions[partition_index = 0]] }
         UpdateFeaturesRequest(..) {}
         UnregisterBrokerRequest(..) { broker_id = 99.into() }
+        UnregisterControllerRequest(..) { controller_id = 99 }
+        StreamsGroupTopologyDescriptionUpdateRequest(..) { group_id = text("open") }
         ListConfigResourcesRequest(..1) {}
         AddRaftVoterRequest(..) { voter_id = -1 }
         RemoveRaftVoterRequest(..) { voter_id = -1 }

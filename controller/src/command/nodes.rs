@@ -21,6 +21,8 @@ pub enum NodeChange {
     FinishDecommission,
     /// A broker's report of whether all its log directories are cordoned.
     Cordoned(bool),
+    /// Forgets the controller address of a node that is no voter.
+    UnregisterController,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]

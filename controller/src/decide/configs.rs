@@ -12,6 +12,8 @@ use crate::decide::{Decision, Limits, first_of_each};
 use crate::image::MetadataImage;
 use crate::record::{ConfigResource, MetadataRecord};
 
+const CORDONED: &str = "cordoned.log.dirs";
+
 pub(super) type Configs = BTreeMap<Arc<str>, Arc<str>>;
 
 pub(super) fn alter(
@@ -37,6 +39,12 @@ pub(super) fn alter(
                 append_difference(resource, image.configs.of(resource), &target, &mut records);
                 records.extend(epochs);
                 records.extend(truncations);
+                if let ConfigResource::Broker(id) = resource
+                    && let Some(dirs) = target.get(CORDONED)
+                    && image.configs.of(resource).get(CORDONED) != Some(dirs)
+                {
+                    records.extend(super::nodes::cordon(image, *id, dirs));
+                }
             }
             Ok(())
         });
@@ -94,7 +102,10 @@ fn check_exists(image: &MetadataImage, resource: &ConfigResource) -> Result<(), 
         ConfigResource::Topic(name) if image.topics.by_name(name).is_none() => {
             Err(AlterConfigsError::UnknownTopic { name: name.clone() })
         }
-        ConfigResource::Broker(id) if image.brokers.get(*id).is_none() => {
+        ConfigResource::Broker(id)
+            if image.brokers.get(*id).is_none()
+                && image.nodes.of(*id).controller_address.is_none() =>
+        {
             Err(BrokerNotRegistered(*id).into())
         }
         ConfigResource::Group(name) if name.is_empty() => Err(AlterConfigsError::EmptyGroupName),

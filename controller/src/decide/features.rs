@@ -80,8 +80,8 @@ pub const METADATA_VERSION: &str = "metadata.version";
 /// reaches that level.
 const GROUP_TYPE_FEATURES: [&str; 2] = ["share.version", "streams.version"];
 
-/// Kafka's switch for eligible leader replicas, which Ottla always has. An update that turns it on
-/// is ignored, and so is one that comes with `metadata.version`, as part of a whole release.
+/// Kafka's switch for eligible leader replicas, which Ottla always has. An update of it is accepted
+/// and changes nothing, because tools include it in every upgrade or downgrade to a release.
 pub const ELR_VERSION: &str = "eligible.leader.replicas.version";
 
 /// Returns the feature ranges that a broker of this release registers.
@@ -126,10 +126,9 @@ pub(super) fn update(
     updates: &[FeatureUpdate],
     validate_only: bool,
 ) -> Decision {
-    let is_release = updates.iter().any(|u| *u.name == *METADATA_VERSION);
     let updates = updates
         .iter()
-        .filter(|update| !(*update.name == *ELR_VERSION && (is_release || update.level == 1)));
+        .filter(|update| !(*update.name == *ELR_VERSION && matches!(update.level, 0 | 1)));
     let mut names = BTreeSet::new();
     let checked = updates.clone().try_for_each(|update| {
         if !names.insert(&update.name) {

@@ -4,12 +4,15 @@
 //! (`raft/members.rs`) and the balancer moves the replicas, so both continue after a failover. The
 //! checks that need the state of the quorum are in `raft/voters.rs`.
 
+use std::collections::BTreeSet;
+
 use ottla_protocol::types::{BrokerId, TopicId};
 
 use crate::command::{CommandReply, NodeChange, NodeError, Reassignment};
 use crate::decide::{Decision, DiskProblems, Limits, disks, reassignment, replicas};
 use crate::image::{MetadataImage, PartitionImage};
 use crate::record::{MetadataRecord, NodeState};
+use crate::version::Level;
 
 pub(super) fn change(
     image: &MetadataImage,
@@ -50,6 +53,7 @@ fn next_state(
         NodeChange::Drain => state.is_drained = true,
         NodeChange::Undrain => state.is_drained = false,
         NodeChange::Cordoned(is_cordoned) => state.is_cordoned = is_cordoned,
+        NodeChange::UnregisterController => state.controller_address = None,
         NodeChange::Decommission if state.is_leaving() => {}
         NodeChange::Decommission => {
             check_remaining_brokers(image, id)?;
@@ -75,6 +79,24 @@ fn next_state(
         }
     }
     Ok(state)
+}
+
+/// Returns the record that makes a new value of a broker's `cordoned.log.dirs` apply to the very
+/// next placement. The broker's own report corrects it if one of its directories has failed.
+pub(super) fn cordon(image: &MetadataImage, id: BrokerId, dirs: &str) -> Option<MetadataRecord> {
+    let dirs = BTreeSet::from_iter(dirs.split(',').map(str::trim).filter(|dir| !dir.is_empty()));
+    let is_cordoned =
+        dirs.contains("*") || dirs.len() >= image.brokers.get(id)?.log_dirs.len().max(1);
+    let state = image.nodes.of(id);
+    (state.is_cordoned != is_cordoned && Level::of(image) >= Level::OPERATIONS).then(|| {
+        MetadataRecord::Node {
+            node_id: id,
+            state: NodeState {
+                is_cordoned,
+                ..state.clone()
+            },
+        }
+    })
 }
 
 /// Returns the records that follow from the node's new state, which `image` already has.

@@ -82,7 +82,7 @@ impl PartitionImage {
     }
 
     /// Returns the record that sets partition `partition` of the topic to this state.
-    pub(crate) fn into_record(self, topic_id: TopicId, partition: i32) -> MetadataRecord {
+    pub fn into_record(self, topic_id: TopicId, partition: i32) -> MetadataRecord {
         MetadataRecord::Partition(PartitionRecord {
             topic_id,
             partition,

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ottla_protocol::types::{BrokerId, Offset};
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use crate::command::CommandReply;
 use crate::decide::Limits;
@@ -20,6 +21,9 @@ pub struct QuorumSettings {
     pub listed_voters: Vec<BrokerId>,
     /// `None` if the node is not a controller.
     pub address: Option<ControllerAddress>,
+    /// The id of the node's metadata directory. It is only shown to tools.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub directory_id: Option<Uuid>,
 }
 
 #[derive(Clone, Debug)]
@@ -119,4 +123,6 @@ pub struct ReplicaState {
     /// The time since the leader last received a message from this replica, if known.
     #[serde(default)]
     pub silent_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub directory_id: Option<Uuid>,
 }

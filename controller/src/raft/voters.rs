@@ -226,7 +226,9 @@ impl Controller {
             {
                 Err(NodeError::UnknownBroker(node))
             }
-            NodeChange::FinishDecommission if is_voter => Err(NodeError::InUse(node)),
+            NodeChange::FinishDecommission | NodeChange::UnregisterController if is_voter => {
+                Err(NodeError::InUse(node))
+            }
             _ => Ok(()),
         }
     }

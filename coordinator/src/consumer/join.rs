@@ -49,13 +49,16 @@ impl ConsumerGroup {
         }
         self.check_size(group_context, member_id, request.instance_id.as_deref())
             .map_err(|refusal| refusal.error)?;
-        let subscription = self.check_protocols(request)?;
+        let metadata = self.check_protocols(request)?;
         if request.requires_known_member_id
             && request.member_id.is_empty()
             && request.instance_id.is_none()
         {
             return Err(ErrorCode::MEMBER_ID_REQUIRED);
         }
+        // Kafka returns an unknown error for a malformed subscription.
+        let subscription =
+            embedded::subscription(metadata).ok_or(ErrorCode::INCONSISTENT_GROUP_PROTOCOL)?;
         let mut draft = self.classic_draft(request, member_id)?;
         draft.member.update_from_join(request, &subscription);
         let names_changed = draft.put_member();
@@ -89,7 +92,7 @@ impl ConsumerGroup {
 
     /// Returns the member's subscription, if the member shares a protocol with all classic members
     /// of the group.
-    fn check_protocols(&self, request: &JoinGroup) -> Result<embedded::Subscription, ErrorCode> {
+    fn check_protocols<'r>(&self, request: &'r JoinGroup) -> Result<&'r bytes::Bytes, ErrorCode> {
         let error = ErrorCode::INCONSISTENT_GROUP_PROTOCOL;
         let all_know = |name: &str| {
             let known = self.index.protocols.get(name).copied().unwrap_or(0);
@@ -98,8 +101,7 @@ impl ConsumerGroup {
         let suits = request.protocol_type == crate::group::CONSUMER
             && request.protocols.iter().any(|(name, _)| all_know(name));
         let first = request.protocols.first().filter(|_| suits).ok_or(error)?;
-        // Kafka returns an unknown error for a malformed subscription.
-        embedded::subscription(&first.1).ok_or(error)
+        Ok(&first.1)
     }
 
     fn classic_draft(&self, request: &JoinGroup, member_id: &str) -> Result<Draft<'_>, ErrorCode> {

@@ -87,6 +87,9 @@ impl GroupCoordinator {
             Err(error) if error == ErrorCode::MEMBER_ID_REQUIRED => {
                 JoinReply::error(error, member_id)
             }
+            Err(error @ ErrorCode::INCONSISTENT_GROUP_PROTOCOL) => {
+                JoinReply::error(error, String::new())
+            }
             Err(error) => JoinReply::error(error, request.member_id.clone()),
         }
     }

@@ -69,7 +69,7 @@ impl Layout {
         let absent = sources.filter(|name| !existing.contains_key(name.as_str()));
         let absent: BTreeSet<&str> = absent.map(String::as_str).collect();
         if !absent.is_empty() {
-            let detail = format!("Source topics do not exist: {}", some_of(absent));
+            let detail = format!("Source topics {} are missing.", some_of(absent));
             let code = StatusCode::MissingSourceTopics;
             return Err(Status { code, detail });
         }
@@ -124,7 +124,7 @@ impl Layout {
             let names = some_of(layout.missing.iter().map(|topic| topic.name.as_str()));
             layout.problem = Some(Status {
                 code: StatusCode::MissingInternalTopics,
-                detail: format!("Internal topics do not exist yet: {names}"),
+                detail: format!("Internal topics are missing: {names}"),
             });
         }
         Ok(layout)

@@ -63,9 +63,14 @@ impl Member {
         if sent <= 0 || sent == current.epoch || missed_response() {
             return Ok(());
         }
+        let side = if sent > current.epoch {
+            "greater"
+        } else {
+            "smaller"
+        };
         let message = format!(
-            "The member sent epoch {sent}, but its epoch is {}. It must give up its tasks and join \
-             again.",
+            "The streams group member has a {side} member epoch ({sent}) than the one known by the \
+             group coordinator ({}). The member must abandon all its partitions and rejoin.",
             current.epoch
         );
         Err(Refusal::new(ErrorCode::FENCED_MEMBER_EPOCH, message))

@@ -24,8 +24,8 @@ impl StreamsGroup {
             let detail = format!("The member has topology epoch {mine}, but the group has {epoch}");
             add(StatusCode::StaleTopology, detail);
         }
-        if let Some(key) = plan.delayed_by {
-            let detail = format!("The next assignment waits for {key}");
+        if let Some(setting) = plan.delayed_by {
+            let detail = format!("Assignment delayed due to the configured {setting}.");
             add(StatusCode::AssignmentDelayed, detail);
         }
         if let Some(problem) = &plan.layout.problem {

@@ -35,9 +35,9 @@ impl StreamsGroup {
         let interval_ms = heartbeat.settings.timing.assignment_interval_ms;
         let last_ms = self.target_epoch.timestamp_ms;
         if initial_delay_ms.contains(&heartbeat.now_ms) {
-            Some("streams.initial.rebalance.delay.ms")
+            Some("initial rebalance delay")
         } else if assignment_delay_ms(last_ms, interval_ms, heartbeat.now_ms) > 0 {
-            Some("streams.assignment.interval.ms")
+            Some("assignment interval")
         } else {
             None
         }

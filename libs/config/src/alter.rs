@@ -58,7 +58,7 @@ pub struct Change<'a> {
     pub value: Option<&'a str>,
 }
 
-/// Why a change is refused.
+/// Why a change is refused. Where tools match on Kafka's message, it comes first.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum AlterError {
     #[error("unknown key {key}{}", hint(*suggestion))]
@@ -68,7 +68,7 @@ pub enum AlterError {
     },
     #[error("{key} no longer exists in Kafka 4: {why}")]
     RemovedKey { key: String, why: &'static str },
-    #[error("invalid value for {key}: {problem}")]
+    #[error("{}", problem.in_kafkas_words(key))]
     InvalidValue { key: String, problem: ValueError },
     #[error("{key} cannot be {value}: {why}")]
     UnsupportedValue {
@@ -76,15 +76,23 @@ pub enum AlterError {
         value: &'static str,
         why: &'static str,
     },
-    #[error("{key} is read-only: change it in the configuration file and restart the broker")]
+    #[error(
+        "Cannot update these configs dynamically: [{key}]. The key is read-only: change it in the \
+         configuration file and restart the broker"
+    )]
     ReadOnly { key: String },
     #[error("{key} can be set for one broker only, not as a cluster-wide default")]
     NotADefault { key: String },
-    #[error("{key} is not a list, so nothing can be appended or subtracted")]
-    NotAList { key: String },
-    #[error("{key} needs a value")]
+    #[error("Can't {operation} to key {key} because its type is not LIST.")]
+    NotAList {
+        key: String,
+        operation: &'static str,
+    },
+    #[error("Null value not supported for : {key}")]
     NullValue { key: String },
-    #[error("{key} is changed twice in one request")]
+    #[error("Null value not supported for topic configs: {key}")]
+    NullInNewTopic { key: String },
+    #[error("Error due to duplicate config keys")]
     DuplicateKey { key: String },
     #[error("min.compaction.lag.ms {min_ms} is above max.compaction.lag.ms {max_ms}")]
     CompactionLag { min_ms: i64, max_ms: i64 },
@@ -92,6 +100,8 @@ pub enum AlterError {
     Group(#[from] GroupConfigError),
     #[error(transparent)]
     Cordon(#[from] CordonError),
+    #[error("a controller can only uncordon directories; ask the broker itself to cordon {dir}")]
+    CordonedByController { dir: String },
 }
 
 /// The key, the value and the reason for each value that cannot be set dynamically, although it is
@@ -171,7 +181,11 @@ pub fn check_new_topic<'a>(
 ) -> Result<BTreeMap<String, String>, AlterError> {
     let wanted: Vec<_> = configs.into_iter().collect();
     let nothing = BTreeMap::<String, String>::new();
-    let changes = replace(Target::Topic, &nothing, &wanted, config)?;
+    let changes =
+        replace(Target::Topic, &nothing, &wanted, config).map_err(|error| match error {
+            AlterError::NullValue { key } => AlterError::NullInNewTopic { key },
+            other => other,
+        })?;
     Ok(changes
         .into_iter()
         .filter_map(|(key, value)| Some((key, value?)))
@@ -227,14 +241,14 @@ fn resolve(
     }
     let text = match change.operation {
         Operation::Set | Operation::Delete => wanted.trim().to_owned(),
-        Operation::Append => edit_list(key, now, |items| {
+        Operation::Append => edit_list(key, "APPEND", now, |items| {
             for item in split_list(wanted) {
                 if !items.contains(&item) {
                     items.push(item);
                 }
             }
         })?,
-        Operation::Subtract => edit_list(key, now, |items| {
+        Operation::Subtract => edit_list(key, "SUBTRACT", now, |items| {
             let gone = split_list(wanted);
             items.retain(|item| !gone.contains(item));
         })?,
@@ -281,12 +295,14 @@ fn check_value(key: &Key, name: &str, text: &str) -> Result<(), AlterError> {
 /// As in Kafka, a list that was never set starts from the key's built-in default.
 fn edit_list(
     key: &Key,
+    operation: &'static str,
     now: Option<&str>,
     edit: impl FnOnce(&mut Vec<String>),
 ) -> Result<String, AlterError> {
     if key.key_type != KeyType::List {
         return Err(AlterError::NotAList {
             key: key.name.to_owned(),
+            operation,
         });
     }
     let mut items = split_list(now.or(key.default).unwrap_or_default());
@@ -341,6 +357,14 @@ fn check_cross_key_rules<S: Borrow<str> + Ord>(
     if !matches!(target, Target::Topic | Target::Group) {
         let cordoned = changes.get(cordon::KEY).and_then(Option::as_deref);
         let cordoned = split_list(cordoned.unwrap_or_default());
+        // A controller does not know the broker's directories, but it can uncordon some of them.
+        if !config.replication.is_broker {
+            let before = split_list(current.get(cordon::KEY).map_or("", S::borrow));
+            return match cordoned.into_iter().find(|dir| !before.contains(dir)) {
+                Some(dir) => Err(AlterError::CordonedByController { dir }),
+                None => Ok(()),
+            };
+        }
         return Ok(cordon::check(&cordoned, &config.log_dirs)?);
     }
     let mut result: BTreeMap<&str, &str> = current
@@ -354,6 +378,10 @@ fn check_cross_key_rules<S: Borrow<str> + Ord>(
         };
     }
     if target == Target::Group {
+        let assignor = changes.get(group::ASSIGNOR).cloned().flatten();
+        if let Some(unknown) = assignor.filter(|name| name != "sticky") {
+            return Err(GroupConfigError::UnknownAssignor(unknown).into());
+        }
         return Ok(group::check(result, config)?);
     }
     let nothing = BTreeMap::new();

@@ -132,6 +132,7 @@ pub fn describe_topic<S: Borrow<str> + Ord>(
     let source = ConfigSource::DynamicTopic;
     TOPIC_KEYS
         .iter()
+        .filter(|key| !key.listed_when_set || set(key.name).is_some())
         .map(|key| inheriting_entry(key, set(key.name), source, &layers))
         .collect()
 }

@@ -138,7 +138,7 @@ fn values_of(key: &Key) -> String {
         Rule::Between(min, i64::MAX) => format!("{kind} from {min}"),
         Rule::Between(min, max) => format!("{kind} from {min} to {max}"),
         Rule::BetweenDoubles(min, max) => format!("{kind} from {min} to {max}"),
-        Rule::OneOf(words) => words.join(", "),
+        Rule::OneOf(words) | Rule::OneOfInAnyCase(words) => words.join(", "),
         Rule::EachOf(words) => format!("list of {}", words.join(", ")),
     }
 }

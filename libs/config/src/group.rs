@@ -23,7 +23,7 @@ struct Range {
     /// The broker key that holds the default for all groups.
     default: &'static str,
     min: Option<&'static str>,
-    max: &'static str,
+    max: Option<&'static str>,
     /// Check the bounds only if the group sets this key, not when it inherits the default.
     only_when_set: bool,
 }
@@ -36,7 +36,7 @@ macro_rules! range {
             key: concat!($protocol, ".", $setting),
             default: concat!("group.", $protocol, ".", $setting),
             min: Some(concat!("group.", $protocol, ".min.", $setting)),
-            max: concat!("group.", $protocol, ".max.", $setting),
+            max: Some(concat!("group.", $protocol, ".max.", $setting)),
             only_when_set: false,
         }
     };
@@ -64,10 +64,19 @@ const RANGES: &[Range] = &[
     range!("streams", "session.timeout.ms"),
     Range {
         min: None,
-        max: "group.streams.max.standby.replicas",
+        max: Some("group.streams.max.standby.replicas"),
         ..range!("streams", "num.standby.replicas")
     },
     range!("streams", "assignment.interval.ms").only_when_set(),
+    Range {
+        max: None,
+        ..range!("streams", "task.offset.interval.ms")
+    },
+    Range {
+        min: None,
+        max: Some("group.streams.max.warmup.replicas"),
+        ..range!("streams", "num.warmup.replicas")
+    },
 ];
 
 /// Pairs of a session timeout and the heartbeat interval that it must exceed.
@@ -83,19 +92,25 @@ const SESSIONS: &[(&str, &str)] = &[
     ),
 ];
 
-/// Why a group configuration is invalid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) const ASSIGNOR: &str = "streams.assignor.name";
+
+/// Why a group configuration is invalid, in Kafka's words.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GroupConfigError {
+    #[error("{key} must be in the range {min} to {max} inclusive.")]
+    OutOfRange {
+        key: &'static str,
+        min: i64,
+        max: i64,
+    },
     #[error("{key} must be greater than or equal to {bound}")]
-    TooSmall {
-        key: &'static str,
-        bound: &'static str,
-    },
+    TooSmall { key: &'static str, bound: String },
     #[error("{key} must be less than or equal to {bound}")]
-    TooLarge {
-        key: &'static str,
-        bound: &'static str,
-    },
+    TooLarge { key: &'static str, bound: String },
+    #[error(
+        "{ASSIGNOR} '{0}' is not a registered task assignor. Registered assignors are: [sticky]."
+    )]
+    UnknownAssignor(String),
     #[error("{session} must be greater than {heartbeat}")]
     SessionTooShort {
         session: &'static str,
@@ -129,7 +144,9 @@ impl<'a> Values<'a> {
             return value;
         };
         let min = range.min.map_or(i64::MIN, |min| self.broker(min));
-        value.max(min).min(self.broker(range.max))
+        value
+            .max(min)
+            .min(range.max.map_or(i64::MAX, |max| self.broker(max)))
     }
 
     fn broker(&self, name: &str) -> i64 {
@@ -163,14 +180,30 @@ fn check_range(
     value: i64,
     values: &Values<'_>,
 ) -> Result<(), GroupConfigError> {
-    if let Some(bound) = range.min.filter(|min| value < values.broker(min)) {
-        return Err(GroupConfigError::TooSmall { key, bound });
+    let [min, max] =
+        [range.min, range.max].map(|bound| bound.map(|name| (name, values.broker(name))));
+    // The operator of the broker can change a bound, so a wrong default names the bound's key.
+    let shown = |(name, limit): (&str, i64)| {
+        if key == range.key {
+            limit.to_string()
+        } else {
+            name.to_owned()
+        }
+    };
+    match (min, max) {
+        (Some((_, min)), Some((_, max))) if key == range.key && !(min..=max).contains(&value) => {
+            Err(GroupConfigError::OutOfRange { key, min, max })
+        }
+        (Some(min), _) if value < min.1 => Err(GroupConfigError::TooSmall {
+            key,
+            bound: shown(min),
+        }),
+        (_, Some(max)) if value > max.1 => Err(GroupConfigError::TooLarge {
+            key,
+            bound: shown(max),
+        }),
+        _ => Ok(()),
     }
-    let bound = range.max;
-    if value > values.broker(bound) {
-        return Err(GroupConfigError::TooLarge { key, bound });
-    }
-    Ok(())
 }
 
 /// Validates the keys that are set on a group.
@@ -244,6 +277,24 @@ pub fn effective<S: Borrow<str> + Ord>(set: &BTreeMap<S, S>, config: &Config) ->
                 .own_value("streams.rack.aware.assignment.tags")
                 .map(|tags| tags.list().to_vec()),
         },
+    }
+}
+
+/// The settings of a streams group that only its members use. Each heartbeat's response has them.
+#[derive(Clone, Copy)]
+pub struct StreamsMemberSettings {
+    pub task_offset_interval_ms: i32,
+    pub acceptable_recovery_lag: i64,
+}
+
+impl StreamsMemberSettings {
+    pub fn of<S: Borrow<str>>(set: &BTreeMap<S, S>, config: &Config) -> Self {
+        let values = Values::of_group(set, config);
+        let interval_ms = values.clamped("streams.task.offset.interval.ms");
+        StreamsMemberSettings {
+            task_offset_interval_ms: i32::try_from(interval_ms).unwrap_or(i32::MAX),
+            acceptable_recovery_lag: values.clamped("streams.acceptable.recovery.lag"),
+        }
     }
 }
 

@@ -74,6 +74,8 @@ pub enum Rule {
     BetweenDoubles(f64, f64),
     /// Exactly one of these words.
     OneOf(&'static [&'static str]),
+    /// One of these lower-case words, in upper or lower case.
+    OneOfInAnyCase(&'static [&'static str]),
     /// A list of these words, possibly empty.
     EachOf(&'static [&'static str]),
     NotEmpty,
@@ -162,6 +164,29 @@ pub enum ValueError {
     Duplicate { value: String },
 }
 
+impl ValueError {
+    /// Returns the message for a client that has set `key`. Tools match on Kafka's form of it.
+    pub(super) fn in_kafkas_words(&self, key: &str) -> String {
+        let (value, why) = match self {
+            Self::WrongType { value, expected } => (&**value, format!("Not {expected}")),
+            Self::BelowMinimum { value, min } => {
+                (&**value, format!("Value must be at least {min}"))
+            }
+            Self::AboveMaximum { value, max } => {
+                (&**value, format!("Value must be no more than {max}"))
+            }
+            Self::NotAllowed { value, allowed } => (
+                &**value,
+                format!("String must be one of: {}", allowed.join(", ")),
+            ),
+            Self::Empty => ("", "String must be non-empty".to_owned()),
+            Self::Grammar { value, expected } => (&**value, format!("Value must be {expected}")),
+            Self::Duplicate { value } => (&**value, "It is listed twice".to_owned()),
+        };
+        format!("Invalid value {value} for configuration {key}: {why}")
+    }
+}
+
 pub(super) const fn row(
     name: &'static str,
     key_type: KeyType,
@@ -233,6 +258,11 @@ impl Key {
 
     pub(super) const fn one_of(mut self, words: &'static [&'static str]) -> Key {
         self.rule = Rule::OneOf(words);
+        self
+    }
+
+    pub(super) const fn one_of_in_any_case(mut self, words: &'static [&'static str]) -> Key {
+        self.rule = Rule::OneOfInAnyCase(words);
         self
     }
 
@@ -337,6 +367,7 @@ impl Key {
             Rule::Between(min, max) => within(value.integer(), min, max),
             Rule::BetweenDoubles(min, max) => within(value.double(), min, max),
             Rule::OneOf(words) => one_of(text, words),
+            Rule::OneOfInAnyCase(words) => one_of(&text.to_ascii_lowercase(), words),
             Rule::EachOf(words) => value.list().iter().try_for_each(|item| one_of(item, words)),
             Rule::NotEmpty if text.is_empty() => Err(ValueError::Empty),
             Rule::NotEmpty => Ok(()),

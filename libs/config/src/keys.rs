@@ -108,8 +108,8 @@ mod why {
     pub(super) const JITTER: &str = "segment roll jitter is not supported yet";
     pub(super) const CHECKPOINTS: &str =
         "log start offsets are written together with the recovery points";
-    pub(super) const DECOMPRESSED: &str =
-        "there is no limit per record; ottla.decompression.max.bytes limits the whole batch";
+    pub(super) const NO_WARMUP: &str = "the sticky assignor makes no warm-up tasks";
+    pub(super) const NO_OFFLOAD: &str = "an assignment is computed within its heartbeat";
 }
 
 /// Defines a topic or group key whose default for all topics or groups is the broker key

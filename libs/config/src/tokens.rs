@@ -8,4 +8,6 @@ pub struct TokenConfig {
     pub secret_key: Option<Secret>,
     pub expiry_time_ms: i64,
     pub max_lifetime_ms: i64,
+    /// A token that has been expired for this long counts as removed.
+    pub expiry_check_interval_ms: i64,
 }

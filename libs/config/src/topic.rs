@@ -122,6 +122,8 @@ with_blank! {
         pub index_interval_bytes: u32,
         pub max_compaction_lag_ms: i64,
         pub max_message_bytes: u32,
+        /// `None` for the key's maximum, which is no limit.
+        pub max_decompressed_message_bytes: Option<u32>,
         pub message_timestamp_after_max_ms: i64,
         pub message_timestamp_before_max_ms: i64,
         pub message_timestamp_type: TimestampType,
@@ -133,6 +135,8 @@ with_blank! {
         pub retention_bytes: Option<u64>,
         pub retention_ms: Option<u64>,
         pub segment_bytes: u32,
+        /// Replaces `segment_bytes`, and may be below its minimum.
+        pub internal_segment_bytes: Option<u32>,
         pub segment_index_bytes: u32,
         pub segment_ms: i64,
         pub unclean_leader_election: bool,

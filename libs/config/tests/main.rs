@@ -8,3 +8,4 @@
 mod files;
 mod keys_like_kafka;
 mod providers;
+mod validators;

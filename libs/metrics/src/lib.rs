@@ -95,6 +95,7 @@ counters! {
     replicated_bytes: Striped<AtomicU64> => u64,
     isr_shrinks: AtomicU64 => u64,
     isr_expands: AtomicU64 => u64,
+    unclean_elections: AtomicU64 => u64,
     spans_sent: AtomicU64 => u64,
     spans_dropped: AtomicU64 => u64,
     audit_lost: AtomicU64 => u64,
@@ -228,6 +229,11 @@ impl Metrics {
     pub fn isr_changed(&self, shrank: bool, grew: bool) {
         add(&self.isr_shrinks, shrank.into());
         add(&self.isr_expands, grew.into());
+    }
+
+    /// Counts an unclean election that has made this broker a leader.
+    pub fn elected_uncleanly(&self) {
+        add(&self.unclean_elections, 1);
     }
 
     pub fn spans_sent(&self, count: usize) {

@@ -707,6 +707,12 @@ pub const METRICS: &[Metric] = &[
         "ISR expansions of partitions led by this broker.",
         Count(|gathered| gathered.counters.isr_expands),
     ),
+    counter(
+        "kafka_controller_controllerstats_uncleanleaderelections_total",
+        "elections",
+        "Unclean elections that made this broker a leader. Add up all brokers.",
+        Count(|gathered| gathered.counters.unclean_elections),
+    ),
     untyped(
         "kafka_network_requestmetrics_totaltimems",
         "ms",

@@ -21,8 +21,8 @@ pub enum QuotaError {
     #[error("unknown quota entity type '{0}'; the types are user, client-id and ip")]
     EntityType(String),
     #[error(
-        "a quota entity must be a user, a client id, a user with a client id, or an IP \
-         address alone"
+        "Invalid quota entity combination: a quota entity must be a user, a client id, a user with \
+         a client id, or an IP address alone"
     )]
     Combination,
     #[error("the name of a user or a client id must not be empty")]

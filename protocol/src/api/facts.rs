@@ -33,8 +33,8 @@ pub(super) const FACTS: &[ApiFacts] = &[
     ApiFacts { key: 24, name: "AddPartitionsToTxn", min: 0, max: 5, flexible_from: 3 },
     ApiFacts { key: 25, name: "AddOffsetsToTxn", min: 0, max: 4, flexible_from: 3 },
     ApiFacts { key: 26, name: "EndTxn", min: 0, max: 5, flexible_from: 3 },
-    ApiFacts { key: 27, name: "WriteTxnMarkers", min: 1, max: 1, flexible_from: 1 },
-    ApiFacts { key: 28, name: "TxnOffsetCommit", min: 0, max: 5, flexible_from: 3 },
+    ApiFacts { key: 27, name: "WriteTxnMarkers", min: 1, max: 2, flexible_from: 1 },
+    ApiFacts { key: 28, name: "TxnOffsetCommit", min: 0, max: 6, flexible_from: 3 },
     ApiFacts { key: 29, name: "DescribeAcls", min: 1, max: 3, flexible_from: 2 },
     ApiFacts { key: 30, name: "CreateAcls", min: 1, max: 3, flexible_from: 2 },
     ApiFacts { key: 31, name: "DeleteAcls", min: 1, max: 3, flexible_from: 2 },
@@ -99,4 +99,6 @@ pub(super) const FACTS: &[ApiFacts] = &[
     ApiFacts { key: 90, name: "DescribeShareGroupOffsets", min: 0, max: 1, flexible_from: 0 },
     ApiFacts { key: 91, name: "AlterShareGroupOffsets", min: 0, max: 0, flexible_from: 0 },
     ApiFacts { key: 92, name: "DeleteShareGroupOffsets", min: 0, max: 0, flexible_from: 0 },
+    ApiFacts { key: 93, name: "StreamsGroupTopologyDescriptionUpdate", min: 0, max: 0, flexible_from: 0 },
+    ApiFacts { key: 94, name: "UnregisterController", min: 0, max: 0, flexible_from: 0 },
 ];

@@ -101,6 +101,8 @@ pub(super) const REQUESTS: &[Message] = &[
     describe_share_group_offsets_request::MESSAGE,
     alter_share_group_offsets_request::MESSAGE,
     delete_share_group_offsets_request::MESSAGE,
+    streams_group_topology_description_update_request::MESSAGE,
+    unregister_controller_request::MESSAGE,
 ];
 
 pub(super) const RESPONSES: &[Message] = &[
@@ -193,6 +195,8 @@ pub(super) const RESPONSES: &[Message] = &[
     describe_share_group_offsets_response::MESSAGE,
     alter_share_group_offsets_response::MESSAGE,
     delete_share_group_offsets_response::MESSAGE,
+    streams_group_topology_description_update_response::MESSAGE,
+    unregister_controller_response::MESSAGE,
 ];
 
 #[rustfmt::skip]
@@ -1411,21 +1415,22 @@ mod write_txn_markers_request {
     use m::write_txn_markers_request as t;
 
     const WRITABLE_TXN_MARKER_TOPIC: &[Field] = &[
-        field(1, 1, String), // Name
-        field(1, 1, array::<i32>(4, OfFixed(4))), // PartitionIndexes
+        field(1, 2, String), // Name
+        field(1, 2, array::<i32>(4, OfFixed(4))), // PartitionIndexes
     ];
     const WRITABLE_TXN_MARKER: &[Field] = &[
-        field(1, 1, Fixed(8)), // ProducerId
-        field(1, 1, Fixed(2)), // ProducerEpoch
-        field(1, 1, Fixed(1)), // TransactionResult
+        field(1, 2, Fixed(8)), // ProducerId
+        field(1, 2, Fixed(2)), // ProducerEpoch
+        field(1, 2, Fixed(1)), // TransactionResult
         // Topics
-        field(1, 1,
+        field(1, 2,
             array::<t::WritableTxnMarkerTopic>(3,
                 OfStruct(WRITABLE_TXN_MARKER_TOPIC))),
-        field(1, 1, Fixed(4)), // CoordinatorEpoch
+        field(1, 2, Fixed(4)), // CoordinatorEpoch
+        field(2, 2, Fixed(1)), // TransactionVersion
     ];
     const WRITE_TXN_MARKERS_REQUEST: &[Field] = &[
-        field(1, 1, array::<t::WritableTxnMarker>(17, OfStruct(WRITABLE_TXN_MARKER))), // Markers
+        field(1, 2, array::<t::WritableTxnMarker>(17, OfStruct(WRITABLE_TXN_MARKER))), // Markers
     ];
 
     pub(super) const MESSAGE: Message = message(27, 1, WRITE_TXN_MARKERS_REQUEST);
@@ -1437,26 +1442,26 @@ mod write_txn_markers_response {
     use m::write_txn_markers_response as t;
 
     const WRITABLE_TXN_MARKER_PARTITION_RESULT: &[Field] = &[
-        field(1, 1, Fixed(4)), // PartitionIndex
-        field(1, 1, Fixed(2)), // ErrorCode
+        field(1, 2, Fixed(4)), // PartitionIndex
+        field(1, 2, Fixed(2)), // ErrorCode
     ];
     const WRITABLE_TXN_MARKER_TOPIC_RESULT: &[Field] = &[
-        field(1, 1, String), // Name
+        field(1, 2, String), // Name
         // Partitions
-        field(1, 1,
+        field(1, 2,
             array::<t::WritableTxnMarkerPartitionResult>(7,
                 OfStruct(WRITABLE_TXN_MARKER_PARTITION_RESULT))),
     ];
     const WRITABLE_TXN_MARKER_RESULT: &[Field] = &[
-        field(1, 1, Fixed(8)), // ProducerId
+        field(1, 2, Fixed(8)), // ProducerId
         // Topics
-        field(1, 1,
+        field(1, 2,
             array::<t::WritableTxnMarkerTopicResult>(3,
                 OfStruct(WRITABLE_TXN_MARKER_TOPIC_RESULT))),
     ];
     const WRITE_TXN_MARKERS_RESPONSE: &[Field] = &[
         // Markers
-        field(1, 1,
+        field(1, 2,
             array::<t::WritableTxnMarkerResult>(10,
                 OfStruct(WRITABLE_TXN_MARKER_RESULT))),
     ];
@@ -1470,28 +1475,29 @@ mod txn_offset_commit_request {
     use m::txn_offset_commit_request as t;
 
     const TXN_OFFSET_COMMIT_REQUEST_PARTITION: &[Field] = &[
-        field(0, 5, Fixed(4)), // PartitionIndex
-        field(0, 5, Fixed(8)), // CommittedOffset
-        field(2, 5, Fixed(4)), // CommittedLeaderEpoch
-        field(0, 5, String).nullable(0, 5), // CommittedMetadata
+        field(0, 6, Fixed(4)), // PartitionIndex
+        field(0, 6, Fixed(8)), // CommittedOffset
+        field(2, 6, Fixed(4)), // CommittedLeaderEpoch
+        field(0, 6, String).nullable(0, 6), // CommittedMetadata
     ];
     const TXN_OFFSET_COMMIT_REQUEST_TOPIC: &[Field] = &[
         field(0, 5, String), // Name
+        field(6, 6, Fixed(16)), // TopicId
         // Partitions
-        field(0, 5,
+        field(0, 6,
             array::<t::TxnOffsetCommitRequestPartition>(14,
                 OfStruct(TXN_OFFSET_COMMIT_REQUEST_PARTITION))),
     ];
     const TXN_OFFSET_COMMIT_REQUEST: &[Field] = &[
-        field(0, 5, String), // TransactionalId
-        field(0, 5, String), // GroupId
-        field(0, 5, Fixed(8)), // ProducerId
-        field(0, 5, Fixed(2)), // ProducerEpoch
-        field(3, 5, Fixed(4)), // GenerationIdOrMemberEpoch
-        field(3, 5, String), // MemberId
-        field(3, 5, String).nullable(3, 5), // GroupInstanceId
+        field(0, 6, String), // TransactionalId
+        field(0, 6, String), // GroupId
+        field(0, 6, Fixed(8)), // ProducerId
+        field(0, 6, Fixed(2)), // ProducerEpoch
+        field(3, 6, Fixed(4)), // GenerationIdOrMemberEpoch
+        field(3, 6, String), // MemberId
+        field(3, 6, String).nullable(3, 6), // GroupInstanceId
         // Topics
-        field(0, 5,
+        field(0, 6,
             array::<t::TxnOffsetCommitRequestTopic>(3,
                 OfStruct(TXN_OFFSET_COMMIT_REQUEST_TOPIC))),
     ];
@@ -1505,20 +1511,21 @@ mod txn_offset_commit_response {
     use m::txn_offset_commit_response as t;
 
     const TXN_OFFSET_COMMIT_RESPONSE_PARTITION: &[Field] = &[
-        field(0, 5, Fixed(4)), // PartitionIndex
-        field(0, 5, Fixed(2)), // ErrorCode
+        field(0, 6, Fixed(4)), // PartitionIndex
+        field(0, 6, Fixed(2)), // ErrorCode
     ];
     const TXN_OFFSET_COMMIT_RESPONSE_TOPIC: &[Field] = &[
         field(0, 5, String), // Name
+        field(6, 6, Fixed(16)), // TopicId
         // Partitions
-        field(0, 5,
+        field(0, 6,
             array::<t::TxnOffsetCommitResponsePartition>(6,
                 OfStruct(TXN_OFFSET_COMMIT_RESPONSE_PARTITION))),
     ];
     const TXN_OFFSET_COMMIT_RESPONSE: &[Field] = &[
-        field(0, 5, Fixed(4)), // ThrottleTimeMs
+        field(0, 6, Fixed(4)), // ThrottleTimeMs
         // Topics
-        field(0, 5,
+        field(0, 6,
             array::<t::TxnOffsetCommitResponseTopic>(3,
                 OfStruct(TXN_OFFSET_COMMIT_RESPONSE_TOPIC))),
     ];
@@ -4722,4 +4729,85 @@ mod delete_share_group_offsets_response {
     ];
 
     pub(super) const MESSAGE: Message = message(92, 0, DELETE_SHARE_GROUP_OFFSETS_RESPONSE);
+}
+
+#[rustfmt::skip]
+mod streams_group_topology_description_update_request {
+    use super::*;
+    use m::streams_group_topology_description_update_request as t;
+
+    const TOPOLOGY_DESCRIPTION_NODE: &[Field] = &[
+        field(0, 0, String), // Name
+        field(0, 0, Fixed(1)), // NodeType
+        field(0, 0, array::<StrBytes>(1, OfString)), // SourceTopics
+        field(0, 0, String).nullable(0, 0), // SinkTopic
+        field(0, 0, array::<StrBytes>(1, OfString)), // Stores
+        field(0, 0, array::<StrBytes>(1, OfString)), // Successors
+    ];
+    const TOPOLOGY_DESCRIPTION_SUBTOPOLOGY: &[Field] = &[
+        field(0, 0, String), // SubtopologyId
+        // Nodes
+        field(0, 0,
+            array::<t::TopologyDescriptionNode>(7,
+                OfStruct(TOPOLOGY_DESCRIPTION_NODE))),
+    ];
+    const TOPOLOGY_DESCRIPTION_GLOBAL_STORE: &[Field] = &[
+        field(0, 0, Struct(TOPOLOGY_DESCRIPTION_NODE)), // Source
+        field(0, 0, Struct(TOPOLOGY_DESCRIPTION_NODE)), // Processor
+    ];
+    const TOPOLOGY_DESCRIPTION: &[Field] = &[
+        // Subtopologies
+        field(0, 0,
+            array::<t::TopologyDescriptionSubtopology>(3,
+                OfStruct(TOPOLOGY_DESCRIPTION_SUBTOPOLOGY))),
+        // GlobalStores
+        field(0, 0,
+            array::<t::TopologyDescriptionGlobalStore>(15,
+                OfStruct(TOPOLOGY_DESCRIPTION_GLOBAL_STORE))),
+    ];
+    const STREAMS_GROUP_TOPOLOGY_DESCRIPTION_UPDATE_REQUEST: &[Field] = &[
+        field(0, 0, String), // GroupId
+        field(0, 0, String), // MemberId
+        field(0, 0, Fixed(4)), // TopologyEpoch
+        field(0, 0, Struct(TOPOLOGY_DESCRIPTION)), // TopologyDescription
+    ];
+
+    pub(super) const MESSAGE: Message = message(93, 0, STREAMS_GROUP_TOPOLOGY_DESCRIPTION_UPDATE_REQUEST);
+}
+
+#[rustfmt::skip]
+mod streams_group_topology_description_update_response {
+    use super::*;
+
+    const STREAMS_GROUP_TOPOLOGY_DESCRIPTION_UPDATE_RESPONSE: &[Field] = &[
+        field(0, 0, Fixed(4)), // ThrottleTimeMs
+        field(0, 0, Fixed(2)), // ErrorCode
+        field(0, 0, String).nullable(0, 0), // ErrorMessage
+    ];
+
+    pub(super) const MESSAGE: Message = message(93, 0, STREAMS_GROUP_TOPOLOGY_DESCRIPTION_UPDATE_RESPONSE);
+}
+
+#[rustfmt::skip]
+mod unregister_controller_request {
+    use super::*;
+
+    const UNREGISTER_CONTROLLER_REQUEST: &[Field] = &[
+        field(0, 0, Fixed(4)), // ControllerId
+    ];
+
+    pub(super) const MESSAGE: Message = message(94, 0, UNREGISTER_CONTROLLER_REQUEST);
+}
+
+#[rustfmt::skip]
+mod unregister_controller_response {
+    use super::*;
+
+    const UNREGISTER_CONTROLLER_RESPONSE: &[Field] = &[
+        field(0, 0, Fixed(4)), // ThrottleTimeMs
+        field(0, 0, Fixed(2)), // ErrorCode
+        field(0, 0, String).nullable(0, 0), // ErrorMessage
+    ];
+
+    pub(super) const MESSAGE: Message = message(94, 0, UNREGISTER_CONTROLLER_RESPONSE);
 }

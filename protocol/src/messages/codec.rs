@@ -2,7 +2,9 @@
 //!
 //! The guard walks a body before it is decoded here, as it does for kafka-protocol's decoders. It
 //! bounds the memory, and refuses a null in a version that does not allow one. Unknown tagged
-//! fields are skipped and not kept.
+//! fields are skipped, except in the structs that carry Ottla's private tags.
+
+use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -11,7 +13,11 @@ use kafka_protocol::protocol::{Message, StrBytes};
 use uuid::Uuid;
 
 use crate::error::DecodeError;
-use crate::wire::{Reader, put_array_len, put_no_tags, put_null_array, put_nullable_string};
+use crate::wire::{
+    Reader, put_array_len, put_no_tags, put_null_array, put_nullable_string, put_unsigned_varint,
+};
+
+pub(super) type Tags = BTreeMap<i32, Bytes>;
 
 /// A value that can be a field of a message.
 pub(super) trait Field: Sized {
@@ -100,6 +106,20 @@ impl Input {
         Ok(self.rest.split_to(needed))
     }
 
+    pub(super) fn tags(&mut self) -> Result<Tags> {
+        let mut tags = Tags::new();
+        if self.flexible {
+            self.parse(|reader, _| {
+                reader.tagged_fields(|tag, value| {
+                    let bytes = value.take(value.remaining())?;
+                    tags.insert(tag.cast_signed(), Bytes::copy_from_slice(bytes));
+                    Ok(())
+                })
+            })?;
+        }
+        Ok(tags)
+    }
+
     pub(super) fn skip_tags(&mut self) -> Result<()> {
         if self.flexible {
             self.parse(|reader, _| reader.skip_tagged_fields())?;
@@ -109,6 +129,18 @@ impl Input {
 }
 
 impl Output {
+    pub(super) fn tags(&mut self, tags: &Tags) -> Result<()> {
+        if self.flexible {
+            put_unsigned_varint(&mut self.bytes, tags.len().try_into()?);
+            for (tag, value) in tags {
+                put_unsigned_varint(&mut self.bytes, tag.cast_unsigned());
+                put_unsigned_varint(&mut self.bytes, value.len().try_into()?);
+                self.bytes.put_slice(value);
+            }
+        }
+        Ok(())
+    }
+
     pub(super) fn no_tags(&mut self) {
         put_no_tags(&mut self.bytes, self.flexible);
     }

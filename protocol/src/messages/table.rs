@@ -104,5 +104,8 @@ macro_rules! for_each_api {
             DescribeShareGroupOffsetsResponse;
         91 AlterShareGroupOffsets AlterShareGroupOffsetsRequest AlterShareGroupOffsetsResponse;
         92 DeleteShareGroupOffsets DeleteShareGroupOffsetsRequest DeleteShareGroupOffsetsResponse;
+        93 StreamsGroupTopologyDescriptionUpdate StreamsGroupTopologyDescriptionUpdateRequest
+            StreamsGroupTopologyDescriptionUpdateResponse;
+        94 UnregisterController UnregisterControllerRequest UnregisterControllerResponse;
     }};
 }

@@ -35,6 +35,8 @@ pub struct RecordHead {
     pub offset_delta: i32,
     pub timestamp: i64,
     pub has_key: bool,
+    /// The record's size without its length prefix.
+    pub size_bytes: usize,
 }
 
 /// Why a batch could not be read or rewritten.
@@ -275,13 +277,15 @@ impl<'a> Pass<'a> {
         let mut index = from;
         let mut read = 0;
         while index < count
-            && let Some((timestamp_delta, offset_delta, key)) = whole_record(&mut reader)
+            && let Some((size_bytes, timestamp_delta, offset_delta, key)) =
+                whole_record(&mut reader)
         {
             each(&RecordHead {
                 index,
                 offset_delta,
                 timestamp: timestamp(&header, timestamp_delta),
                 has_key: key.is_some(),
+                size_bytes,
             });
             if let Some(key) = key {
                 sink.whole_key(key);
@@ -302,7 +306,8 @@ impl<'a> Pass<'a> {
     ) -> Result<bool, RecordError> {
         // The length prefix does not count towards the record's length.
         self.left = usize::MAX;
-        self.left = length(self.varint()?)?;
+        let size_bytes = length(self.varint()?)?;
+        self.left = size_bytes;
         let _attributes = self.number::<1, _>(|reader| reader.i8())?;
         let timestamp_delta = self.number::<VARLONG_BYTES_MAX, _>(|reader| reader.varlong())?;
         let offset_delta = self.varint()?;
@@ -315,6 +320,7 @@ impl<'a> Pass<'a> {
             offset_delta,
             timestamp: timestamp(&self.header, timestamp_delta),
             has_key: key_len >= 0,
+            size_bytes,
         };
         each(&head);
         if !sink.begin(&head, key_len, self.left) {
@@ -427,7 +433,7 @@ impl<'a> Pass<'a> {
 /// Parses a record that is complete and well formed. Returns its timestamp delta, its offset delta,
 /// and its key.
 #[inline(always)]
-fn whole_record<'a>(reader: &mut Reader<'a>) -> Option<(i64, i32, Option<&'a [u8]>)> {
+fn whole_record<'a>(reader: &mut Reader<'a>) -> Option<(usize, i64, i32, Option<&'a [u8]>)> {
     let len = usize::try_from(reader.varint().ok()?).ok()?;
     let end = reader.position().checked_add(len)?;
     let _attributes = reader.u8().ok()?;
@@ -443,7 +449,7 @@ fn whole_record<'a>(reader: &mut Reader<'a>) -> Option<(i64, i32, Option<&'a [u8
         skip_field(reader).filter(|has_key| *has_key)?;
         skip_field(reader)?;
     }
-    (reader.position() == end).then_some((timestamp_delta, offset_delta, key))
+    (reader.position() == end).then_some((len, timestamp_delta, offset_delta, key))
 }
 
 /// Skips a field. Returns false if it is null.

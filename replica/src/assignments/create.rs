@@ -49,7 +49,7 @@ pub(super) fn logs(
     // been found stalled, so they are placed again.
     for _ in 0..applier.log_dirs.iter().len() {
         let all: Vec<_> = left.iter().map(name).collect();
-        let mut placed = place(applier, std::mem::take(&mut left), &mut made);
+        let mut placed = place(applier, topic, std::mem::take(&mut left), &mut made);
         for dir in applier.log_dirs.online() {
             let (mine, others): (Vec<_>, Vec<_>) = placed
                 .into_iter()
@@ -78,7 +78,7 @@ pub(super) fn logs(
         }
     }
     // Every directory is stalled, so the only option is to wait.
-    for (index, dir_assignment) in place(applier, left, &mut made) {
+    for (index, dir_assignment) in place(applier, topic, left, &mut made) {
         let task = task(vec![name(&index)], vec![name(&index)]);
         let applier = Arc::clone(applier);
         let place = Arc::clone(dir_assignment.dir());
@@ -103,12 +103,14 @@ pub(super) fn logs(
 
 fn place(
     applier: &MetadataApplier,
+    topic: &TopicImage,
     indexes: Vec<i32>,
     made: &mut Vec<(i32, PlacedLog)>,
 ) -> Vec<(i32, DirAssignment)> {
     let mut placed = Vec::with_capacity(indexes.len());
     for index in indexes {
-        match applier.log_dirs.place() {
+        let name = TopicPartition::new(Arc::clone(&topic.name), index);
+        match applier.log_dirs.place_replica(&name) {
             Some(dir_assignment) => placed.push((index, dir_assignment)),
             None => {
                 let source = std::io::Error::other("no log directory is usable");

@@ -38,6 +38,8 @@ pub struct Copied {
     pub data: Vec<RecordData>,
     /// The log end offset of the original log.
     pub log_end_offset: Offset,
+    /// See [`Log::truncations`].
+    pub truncations: u64,
 }
 
 impl Partition {
@@ -148,10 +150,12 @@ impl Partition {
             let log_end_offset = log.log_end_offset();
             let from = from
                 .unwrap_or(Offset::ZERO)
-                .max(log.local_log_start_offset());
+                .max(log.local_log_start_offset())
+                .min(log_end_offset);
             let read = log.read(from, max_bytes, log_end_offset, true)?;
             Ok(Copied {
                 data: read.data,
+                truncations: log.truncations(),
                 log_end_offset,
             })
         })
@@ -199,7 +203,13 @@ impl Partition {
             let original = inner.log()?;
             copy.set_config(original.config().clone());
             copy.adopt_starts_of(original)?;
-            copy.assign_leader_epoch(inner.state.leader_epoch());
+            // The role may have changed since the handover. A follower must not begin the current
+            // epoch, because it may still have to fetch records of earlier ones.
+            if inner.state.is_led_here() {
+                copy.assign_leader_epoch(inner.state.leader_epoch());
+            } else {
+                copy.forget_unused_epochs();
+            }
             copy.use_journal(Arc::clone(&dir.journal));
             inner.slot = LogSlot::Open(GuardedLog::new(copy));
             self.note_deletion(inner);

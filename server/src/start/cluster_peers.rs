@@ -67,6 +67,9 @@ impl QuorumDiscovery {
         }
         let incarnation = uuid::Builder::from_random_bytes(rng.random()).into_uuid();
         let network = Network::new(authenticator, incarnation);
+        for listener in config.controller_listeners.iter().skip(1) {
+            tracing::warn!(%listener, "only the first controller listener is opened");
+        }
         let listener = match config.controller_listeners.first() {
             Some(listener) => match net::bind(listener, config) {
                 Ok(bound) => Some(bound.socket),
@@ -112,6 +115,7 @@ impl QuorumDiscovery {
     /// Announces this node's state once the directories are open. If the previous startup ended
     /// before writing metadata, first determines whether to form or join a cluster.
     pub(super) fn agree(&mut self, home: &NodeDirectories) -> Result<(), StartError> {
+        self.network.directory_id.get_or_init(|| home.metadata_id);
         let has_metadata = Controller::has_metadata(&*home.metadata).map_err(BootError::from)?;
         let formatted = match read_initial_controllers(&*home.metadata) {
             // A node with metadata does not depend on the file.

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_config::Config;
-use ottla_replica::log_dirs::LogDir;
+use ottla_replica::log_dirs::{IN_MEMORY, LogDir};
 use ottla_storage::disk::{Budget, Disk, MemoryDisk};
 use ottla_storage::layout::{
     self, DirectoryId, KnownDirectory, LayoutError, NewIds, OpenError, Wanted, has_identity,
@@ -49,7 +49,7 @@ impl Directories {
                     home: NodeDirectories {
                         images,
                         memory_bytes: config.memory.limit_bytes.unwrap_or(0),
-                        ..NodeDirectories::single("memory", disk, &identity)
+                        ..NodeDirectories::single(IN_MEMORY, disk, &identity)
                     },
                     budget: None,
                     locked: Vec::new(),
@@ -113,6 +113,7 @@ fn on_disk(
     let home = NodeDirectories {
         has_dropped_dir: opened.known.iter().any(is_dropped),
         metadata: Arc::clone(&metadata.disk) as Arc<dyn Disk>,
+        metadata_id: metadata.identity.directory_id,
         cluster_id: metadata.identity.cluster_id.clone(),
         log_dirs: opened.log_dirs,
         images,

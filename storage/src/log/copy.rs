@@ -76,6 +76,12 @@ impl Log {
         Ok(data.len() as u64)
     }
 
+    /// Returns how often the log has been truncated since it was opened. A copy that was begun at a
+    /// lower count may have batches that the log no longer has.
+    pub fn truncations(&self) -> u64 {
+        self.truncations
+    }
+
     /// Takes over the original's state that is not stored in batches. The copy must have all of its
     /// batches.
     pub fn take_over_from(&mut self, original: &Log, now_ms: i64) -> Result<(), LogError> {

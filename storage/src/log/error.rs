@@ -183,6 +183,8 @@ pub enum RecordRule {
     KeyMissing,
     #[error("only the broker may set log append time")]
     AppendTime,
+    #[error("the record has {size_bytes} bytes, and max.decompressed.message.bytes is {max}")]
+    TooLarge { size_bytes: usize, max: usize },
     #[error("timestamp {timestamp} is outside [{oldest}, {youngest}]")]
     Timestamp {
         timestamp: i64,

@@ -4,8 +4,8 @@
 //! be trusted. All records are therefore scanned, and a wrong maximum timestamp is corrected. The
 //! only exception is a compressed batch from client software known to write correct batches: it is
 //! not decompressed unless the topic needs information that is not in the header (keys, the oldest
-//! timestamp, strict validation). A batch is rewritten if it does not use the topic's codec, or if
-//! some consumers could not read it.
+//! timestamp, record sizes, strict validation). A batch is rewritten if it does not use the topic's
+//! codec, or if some consumers could not read it.
 //!
 //! Validation may take milliseconds, so it runs before the partition lock is taken. A
 //! [`RecordValidator`] is created from the log's configuration and can run on any thread; the
@@ -95,7 +95,10 @@ impl RecordValidator {
         let config = &self.config;
         let limits_age = config.timestamp_type == TimestampType::CreateTime
             && config.timestamp_before_max_ms != i64::MAX;
-        config.compacted || config.validation == Validation::Strict || limits_age
+        config.compacted
+            || config.validation == Validation::Strict
+            || limits_age
+            || config.max_decompressed_record_bytes.is_some()
     }
 
     /// Whether validating the batch may take too long for a thread that has other work.

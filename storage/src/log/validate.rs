@@ -141,6 +141,7 @@ pub(crate) struct Rules {
     claimed: bool,
     /// The allowed timestamp range; `None` if the broker assigns timestamps.
     timestamps: Option<(i64, i64)>,
+    size_bytes_max: usize,
     walked: RecordSummary,
     bad: BadRecords,
 }
@@ -148,8 +149,11 @@ pub(crate) struct Rules {
 impl Rules {
     pub(crate) fn new(header: &BatchHeader, config: &LogConfig, now_ms: i64) -> Rules {
         let create_time = config.timestamp_type == TimestampType::CreateTime;
+        let limit = config.max_decompressed_record_bytes;
+        let limit = limit.filter(|_| header.compression() != Ok(Compression::None));
         Rules {
             compacted: config.compacted,
+            size_bytes_max: limit.map_or(usize::MAX, |bytes| bytes as usize),
             claimed: header.timestamp_type() == TimestampType::LogAppendTime,
             timestamps: create_time.then(|| bounds(config, now_ms)),
             walked: RecordSummary {
@@ -186,6 +190,12 @@ impl Rules {
         let timestamp = head.timestamp;
         if self.compacted && !head.has_key {
             return Some(RecordRule::KeyMissing);
+        }
+        if head.size_bytes > self.size_bytes_max {
+            return Some(RecordRule::TooLarge {
+                size_bytes: head.size_bytes,
+                max: self.size_bytes_max,
+            });
         }
         if self.claimed {
             return Some(RecordRule::AppendTime);

@@ -339,7 +339,7 @@ impl Transactor {
             .with_group_id(group())
             .with_producer_id(producer)
             .with_producer_epoch(epoch)
-            .with_generation_id(-1)
+            .with_generation_id_or_member_epoch(-1)
             .with_topics(vec![topic]);
         self.frame(if self.is_new { 5 } else { 3 }, &request)
     }

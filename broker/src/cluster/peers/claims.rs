@@ -167,6 +167,7 @@ mod tests {
         assert!(!is_claimed(&founder, &peer));
         for (silent_ms, is_lost) in [(100, false), (60_000, true)] {
             let voter = ReplicaState {
+                directory_id: None,
                 id: BrokerId(1),
                 log_end_offset: None,
                 silent_ms: Some(silent_ms),

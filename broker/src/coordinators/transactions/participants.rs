@@ -229,7 +229,8 @@ pub fn marker_of(wire: &WritableTxnMarker) -> (Marker, Epochs) {
         coordinator_epoch: wire.coordinator_epoch,
         stamp_ms: number(STAMP_TAG).filter(|stamp_ms| *stamp_ms >= 0),
     };
-    let epochs = if tags.contains_key(&OWN_EPOCH_TAG) {
+    // From `transaction.version` 2 on, each transaction has its own epoch (KIP-1228).
+    let epochs = if tags.contains_key(&OWN_EPOCH_TAG) || wire.transaction_version >= 2 {
         Epochs::OneEach
     } else {
         Epochs::Shared(number(NUMBER_TAG))

@@ -19,7 +19,7 @@ use crate::request::reply::Reply;
 
 /// The metadata topic has one partition.
 const PARTITION: i32 = 0;
-/// The first version whose response has error messages and the voters' addresses.
+/// The first version whose response has error messages, directory ids and the voters' addresses.
 const NODES_FROM: i16 = 2;
 const UNKNOWN: i64 = -1;
 
@@ -39,7 +39,7 @@ pub fn handle(
             .map(|asked| match asked.partition_index {
                 PARTITION if is_metadata => {
                     described = true;
-                    partition(&quorum, now_ms)
+                    partition(&quorum, ctx.version, now_ms)
                 }
                 other => unknown(other),
             });
@@ -70,7 +70,7 @@ fn unknown(partition: i32) -> PartitionData {
         .with_error_message(Some(text("only the metadata log has a quorum")))
 }
 
-fn partition(quorum: &QuorumState, now_ms: i64) -> PartitionData {
+fn partition(quorum: &QuorumState, version: i16, now_ms: i64) -> PartitionData {
     let data = PartitionData::default().with_partition_index(PARTITION);
     let Some(leader) = quorum.leader else {
         return data
@@ -81,8 +81,10 @@ fn partition(quorum: &QuorumState, now_ms: i64) -> PartitionData {
             .with_leader_id(broker_id(BrokerId::NONE));
     };
     let end = quorum.high_watermark;
-    let replica_state =
-        |replica: &ottla_controller::raft::ReplicaState| replica_state(replica, end, now_ms);
+    let replica_state = |replica: &ottla_controller::raft::ReplicaState| {
+        let directory = replica.directory_id.filter(|_| version >= NODES_FROM);
+        replica_state(replica, end, now_ms).with_replica_directory_id(directory.unwrap_or_default())
+    };
     let voters = quorum.voters.iter().map(replica_state);
     let observers = quorum.observers.iter().map(replica_state);
     data.with_leader_id(broker_id(leader))

@@ -87,9 +87,15 @@ fn add_election(
     if kind != PREFERRED && kind != UNCLEAN {
         return Err(Failure::invalid_request("unknown election type"));
     }
-    let topic = image.topics.by_name(topic);
-    let topic = topic.filter(|topic| topic.partition(index).is_some());
-    elected.push((topic.ok_or(ElectLeaderError::UnknownPartition)?.id, index));
+    let unknown = |message| Failure::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, message);
+    let found = image
+        .topics
+        .by_name(topic)
+        .ok_or_else(|| unknown(format!("No such topic as {topic:.255}")))?;
+    if found.partition(index).is_none() {
+        return Err(unknown(format!("No such partition as {topic}-{index}")));
+    }
+    elected.push((found.id, index));
     Ok(elected.len() - 1)
 }
 

@@ -1,6 +1,6 @@
 //! UpdateFeatures: finalises feature levels. The updates of a request are applied atomically.
 
-use ottla_controller::command::{FeatureUpdate, FeatureUpdateMode};
+use ottla_controller::command::{FeatureUpdate, FeatureUpdateMode, UpdateFeaturesError};
 use ottla_controller::{Command, CommandReply};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::update_features_request::FeatureUpdateKey;
@@ -34,7 +34,7 @@ pub fn handle(
         Err(failure) => return Reply::Now(refused(failure)),
     };
     let command = Command::UpdateFeatures {
-        updates,
+        updates: updates.clone(),
         validate_only: request.validate_only,
     };
     let features: Vec<StrBytes> = request
@@ -44,9 +44,36 @@ pub fn handle(
         .collect();
     ctx.submit(command, request.timeout_ms, move |reply| match reply {
         Ok(CommandReply::FeaturesUpdated(Ok(()))) => done(version, features),
-        Ok(CommandReply::FeaturesUpdated(Err(error))) => refused(error.into()),
+        Ok(CommandReply::FeaturesUpdated(Err(error))) => refused(in_kafkas_words(error, &updates)),
         other => refused(failure_of(other)),
     })
+}
+
+/// `kafka-features` prints these messages, and upgrade scripts match on them.
+fn in_kafkas_words(error: UpdateFeaturesError, updates: &[FeatureUpdate]) -> Failure {
+    let (name, why) = match &error {
+        UpdateFeaturesError::UnknownFeature { name } => {
+            (name, "The controller does not support this feature.")
+        }
+        UpdateFeaturesError::DowngradeNotAllowed { name, .. } => (
+            name,
+            "Can't downgrade the version of this feature without setting the upgrade type to \
+             either safe or unsafe downgrade.",
+        ),
+        UpdateFeaturesError::NotADowngrade { name, .. } => {
+            (name, "Can't downgrade to a newer version.")
+        }
+        _ => return error.into(),
+    };
+    let level = updates
+        .iter()
+        .find(|it| it.name == *name)
+        .map_or(0, |it| it.level);
+    let message = format!(
+        "The update failed for all features since the following feature had an error: Invalid \
+         update version {level} for feature {name}. {why}"
+    );
+    Failure::new(Failure::from(error).code, message)
 }
 
 fn feature_update(update: &FeatureUpdateKey, version: i16) -> Result<FeatureUpdate, Failure> {

@@ -26,7 +26,7 @@ use crate::broker::Configs;
 use crate::errors::Failure;
 use crate::handlers::configs::links;
 use crate::handlers::configs::loggers::{self, LoggerChange};
-use crate::handlers::configs::resource::Resource;
+use crate::handlers::configs::resource::{Resource, ResourceType};
 use crate::handlers::configs::{losses, owners, schemas_topic, tiering};
 use crate::handlers::wire::{ItemResults, code_and_message, failure_of, owned, result_for};
 use crate::observe::telemetry::subscription_name;
@@ -40,6 +40,17 @@ const TIMEOUT_MS: i32 = 30_000;
 struct Named {
     kind: i8,
     name: StrBytes,
+}
+
+impl Named {
+    fn resource(&self, configs: &Configs<'_>) -> Result<Resource, Failure> {
+        if self.kind == ResourceType::Topic as i8 && self.name.is_empty() {
+            return Err(Failure::invalid_request(
+                "Default configs are not supported for topic entities.",
+            ));
+        }
+        Resource::parse(self.kind, &self.name, configs.node_id)
+    }
 }
 
 /// The change requested for one resource.
@@ -64,7 +75,8 @@ pub fn incremental(
             kind: resource.resource_type,
             name: resource.resource_name.clone(),
         };
-        let wanted = Resource::parse(named.kind, &named.name, configs.node_id)
+        let wanted = named
+            .resource(&configs)
             .and_then(|parsed| incremental_change(&configs, parsed, &resource.configs));
         Entry { named, wanted }
     });
@@ -97,7 +109,8 @@ pub fn replace(
             .iter()
             .map(|config| (&*config.name, config.value.as_deref()));
         let pairs: Vec<_> = pairs.collect();
-        let wanted = Resource::parse(named.kind, &named.name, configs.node_id)
+        let wanted = named
+            .resource(&configs)
             .and_then(|parsed| replacement(&configs, parsed, &pairs));
         Entry { named, wanted }
     });

@@ -1,5 +1,4 @@
-//! DeleteGroups: deletes empty groups and their offsets, with one result per group. From version 3
-//! on, a failed result includes an error message, which Kafka leaves out.
+//! DeleteGroups: deletes empty groups and their offsets, with one result per group.
 //!
 //! A share group is deleted after the share coordinator has deleted its states.
 
@@ -14,7 +13,6 @@ use ottla_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 use crate::broker::Groups;
 use crate::handlers::groups::share::Steps;
 use crate::handlers::groups::{Ends, group_id, when_committed, write};
-use crate::handlers::wire::text;
 use crate::request::context::RequestContext;
 use crate::request::reply::Reply;
 
@@ -81,22 +79,6 @@ fn result(group: &str, error: ErrorCode) -> DeletableGroupResult {
     DeletableGroupResult::default()
         .with_group_id(group_id(group))
         .with_error_code(error.0)
-        .with_error_message(why(group, error).map(text))
-}
-
-fn why(group: &str, error: ErrorCode) -> Option<String> {
-    Some(match error {
-        ErrorCode::NONE => return None,
-        ErrorCode::NON_EMPTY_GROUP => {
-            format!("group '{group}' has members; it can be deleted when they have left")
-        }
-        ErrorCode::GROUP_ID_NOT_FOUND => format!("group '{group}' does not exist"),
-        ErrorCode::INVALID_GROUP_ID => format!("'{group}' is not a valid group id"),
-        ErrorCode::COORDINATOR_LOAD_IN_PROGRESS => {
-            format!("the coordinator of group '{group}' is loading or changing it; try again")
-        }
-        other => format!("group '{group}' could not be deleted: {other}"),
-    })
 }
 
 #[cfg(test)]
@@ -105,9 +87,10 @@ mod tests {
 
     use super::*;
     use crate::handlers::testing::TestBroker;
+    use crate::handlers::wire::text;
 
     #[test]
-    fn a_group_that_is_not_deleted_is_answered_with_the_reason() {
+    fn a_group_that_is_not_deleted_has_a_code_and_no_message_as_in_kafka() {
         let names = ["no", ""].map(|name| GroupId(text(name)));
         let request = DeleteGroupsRequest::default().with_groups_names(names.to_vec());
         let broker = TestBroker::with_config(&[("offsets.topic.num.partitions", "1")]);
@@ -119,11 +102,6 @@ mod tests {
             .iter()
             .map(|result| (result.error_code, result.error_message.as_deref()))
             .collect();
-        let expected = [
-            (69, Some("group '' does not exist")),
-            (69, Some("group 'no' does not exist")),
-        ];
-        assert_eq!(told, expected);
-        assert_eq!(why("g", ErrorCode::NONE), None);
+        assert_eq!(told, [(69, None); 2]);
     }
 }

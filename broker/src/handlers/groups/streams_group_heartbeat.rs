@@ -6,6 +6,8 @@ mod request;
 
 use std::sync::Arc;
 
+use ottla_config::group::StreamsMemberSettings;
+use ottla_controller::record::ConfigResource;
 use ottla_coordinator::command::{
     EndpointPartitions, InternalTopic, Refusal, StatusCode, StreamsHeartbeatReply, TaskSet,
 };
@@ -35,10 +37,6 @@ const CLIENT_TAGS_FROM: i16 = 1;
 const CREATION_WAIT_MS: i32 = 1_000;
 /// The number of refused topics that a status explains.
 const EXPLAINED_MAX: usize = 3;
-/// How often a member reports its task offsets. Kafka 4.4 has no public key for this either.
-const TASK_OFFSET_INTERVAL_MS: i32 = 60_000;
-/// The lag at which a warm-up task would count as caught up. Clients expect Kafka's value.
-const ACCEPTABLE_RECOVERY_LAG: i64 = 10_000;
 
 pub fn handle(
     groups: Groups<'_>,
@@ -60,11 +58,14 @@ pub fn handle(
         Err(error) => return Reply::Now(failed(error)),
     };
     let version = ctx.version;
+    let resource = ConfigResource::Group(command.group.as_str().into());
+    let settings =
+        StreamsMemberSettings::of(groups.metadata.image().configs.of(&resource), groups.config);
     let response = match written.result {
         Ok(mut reply) => {
             let missing = std::mem::take(&mut reply.missing_topics);
             create(ctx, missing).map(move |refusals| {
-                response(reply, &refusals, version).with_member_id(request.member_id)
+                response(reply, &refusals, settings, version).with_member_id(request.member_id)
             })
         }
         Err(refusal) => Reply::Now(refused(refusal)),
@@ -118,6 +119,9 @@ fn explain_refusals(response: CreateTopicsResponse) -> String {
     let refused = topics.filter(|topic| !harmless.contains(&ErrorCode(topic.error_code)));
     let explained = refused.take(EXPLAINED_MAX).map(|topic| {
         let name = &topic.name.0;
+        if topic.error_code == ErrorCode::TOPIC_AUTHORIZATION_FAILED.0 {
+            return format!("; Unauthorized to CREATE on topics {name}.");
+        }
         let why = topic.error_message.as_deref();
         format!(
             "; {name} cannot be created: {:.500}",
@@ -130,6 +134,7 @@ fn explain_refusals(response: CreateTopicsResponse) -> String {
 fn response(
     reply: StreamsHeartbeatReply,
     refusals: &str,
+    settings: StreamsMemberSettings,
     version: i16,
 ) -> StreamsGroupHeartbeatResponse {
     let statuses = reply.statuses.into_iter().filter_map(|mut status| {
@@ -157,8 +162,8 @@ fn response(
         ..StreamsGroupHeartbeatResponse::default()
     };
     if reply.member_epoch >= 0 {
-        response.task_offset_interval_ms = TASK_OFFSET_INTERVAL_MS;
-        response.acceptable_recovery_lag = ACCEPTABLE_RECOVERY_LAG;
+        response.task_offset_interval_ms = settings.task_offset_interval_ms;
+        response.acceptable_recovery_lag = settings.acceptable_recovery_lag;
     }
     response
 }

@@ -14,7 +14,7 @@ use ottla_protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 use ottla_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
-use ottla_protocol::types::ProducerId;
+use ottla_protocol::types::{ProducerId, TopicId};
 use ottla_replica::partition::Guard;
 use ottla_replica::purgatory::{ConnectionSignal, Waiter};
 
@@ -33,6 +33,8 @@ use crate::request::reply::Reply;
 const IMPLICIT_FROM: i16 = 5;
 /// The first version whose clients understand TRANSACTION_ABORTABLE.
 const ABORTABLE_FROM: i16 = 4;
+/// The first version that has topic ids instead of names (KIP-1319).
+pub(crate) const TOPIC_IDS_FROM: i16 = 6;
 
 pub fn handle(
     groups: Groups<'_>,
@@ -50,7 +52,7 @@ pub fn handle(
         id: ProducerId(request.producer_id.0),
         epoch: request.producer_epoch,
     };
-    let (refused, command) = command(&groups, &request, group);
+    let (refused, command) = command(&groups, &request, version, group);
     let generation = match version {
         IMPLICIT_FROM.. => Generation::Implicit,
         _ => Generation::Explicit,
@@ -87,12 +89,14 @@ pub fn handle(
 fn command(
     groups: &Groups<'_>,
     request: &TxnOffsetCommitRequest,
+    version: i16,
     group: String,
 ) -> (Vec<Option<ErrorCode>>, CommitOffsets) {
     let image = groups.metadata.image();
     let mut checked = CheckedOffsets::default();
     for topic in &request.topics {
-        let found = named(groups.views, &image, &topic.name.0, None);
+        let id = (version >= TOPIC_IDS_FROM).then_some(TopicId(topic.topic_id));
+        let found = named(groups.views, &image, &topic.name.0, id);
         for asked in &topic.partitions {
             let offset = asked.committed_offset;
             let epoch = asked.committed_leader_epoch;
@@ -103,7 +107,11 @@ fn command(
     let instance = request.group_instance_id.as_ref();
     let command = CommitOffsets {
         group,
-        member: member(&request.member_id, instance, request.generation_id),
+        member: member(
+            &request.member_id,
+            instance,
+            request.generation_id_or_member_epoch,
+        ),
         knows_member_epochs: true,
         retention_ms: None,
         offsets: checked.offsets,
@@ -138,8 +146,12 @@ fn error_for_client(error: ErrorCode, version: i16) -> ErrorCode {
         ErrorCode::TRANSACTION_ABORTABLE if version < ABORTABLE_FROM => {
             ErrorCode::INVALID_TXN_STATE
         }
-        // Producers know this code only from version 6 on, and treat it as fatal before.
-        ErrorCode::STALE_MEMBER_EPOCH => ErrorCode::ILLEGAL_GENERATION,
+        // Older producers do not know these codes, and treat them as fatal.
+        ErrorCode::STALE_MEMBER_EPOCH | ErrorCode::GROUP_ID_NOT_FOUND
+            if version < TOPIC_IDS_FROM =>
+        {
+            ErrorCode::ILLEGAL_GENERATION
+        }
         // Clients expect CONCURRENT_TRANSACTIONS only from the transaction coordinator. This code
         // makes them retry.
         ErrorCode::CONCURRENT_TRANSACTIONS => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
@@ -172,5 +184,6 @@ pub(crate) fn topic_response(
     });
     TxnOffsetCommitResponseTopic::default()
         .with_name(topic.name.clone())
+        .with_topic_id(topic.topic_id)
         .with_partitions(partitions.collect())
 }

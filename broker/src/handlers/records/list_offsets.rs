@@ -35,6 +35,8 @@ use crate::request::result_slot::ResultSlot;
 use crate::state::views::View;
 use in_tier::TierResults;
 
+/// The replica id of tools that inspect a replica's own log, also on a follower.
+const DEBUGGING_REPLICA: i32 = -2;
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
@@ -172,11 +174,10 @@ fn answer(logs: &Logs<'_>, lookup: &Lookup, request: ListOffsetsRequest) -> List
         return lag;
     }
     let isolation = hosted::isolation(request.isolation_level);
-    let is_follower = request.replica_id.0 >= 0;
     let topics = request
         .topics
         .into_iter()
-        .map(|topic| answer_topic(logs, lookup, topic, isolation, is_follower))
+        .map(|topic| answer_topic(logs, lookup, topic, isolation, request.replica_id.0))
         .collect();
     ListOffsetsResponse::default().with_topics(topics)
 }
@@ -186,8 +187,9 @@ fn answer_topic(
     lookup: &Lookup,
     topic: ListOffsetsTopic,
     isolation: Isolation,
-    is_follower: bool,
+    replica_id: i32,
 ) -> ListOffsetsTopicResponse {
+    let is_follower = replica_id >= 0;
     let key = TopicKey::Name(topic.name.0.as_str().into());
     let hosted = hosted::topic_for(logs, &key, is_follower);
     let view = hosted::view(logs, &key);
@@ -215,6 +217,13 @@ fn answer_topic(
                     let tags = &asked.unknown_tagged_fields;
                     let found = match is_follower && tags.contains_key(&TIER_BOUNDARY_TAG) {
                         true => start_for_follower(logs, &partition, lookup, asked, isolation),
+                        false
+                            if replica_id == DEBUGGING_REPLICA
+                                && !partition.is_led_here()
+                                && matches!(asked.timestamp, EARLIEST | LATEST) =>
+                        {
+                            bound_of_follower(&partition, asked)
+                        }
                         false => look_up(&partition, lookup, asked, isolation),
                     };
                     found.unwrap_or_else(|error| failed(asked, error.code(lookup.version)))
@@ -256,6 +265,19 @@ impl LookupError {
             LookupError::Timestamp => ErrorCode::UNSUPPORTED_VERSION,
         }
     }
+}
+
+/// Returns the start or the end of a follower's log.
+fn bound_of_follower(
+    partition: &Partition,
+    asked: &ListOffsetsPartition,
+) -> Result<ListOffsetsPartitionResponse, LookupError> {
+    let marks = partition.marks()?;
+    let offset = match asked.timestamp {
+        EARLIEST => marks.log_start_offset,
+        _ => marks.log_end_offset,
+    };
+    Ok(failed(asked, ErrorCode::NONE).with_offset(offset.0))
 }
 
 /// Answers a follower that asks where to begin its log: at the log start offset, or at the local

@@ -409,14 +409,20 @@ impl Produce {
         }
         partition.counters.produce_failed();
         self.broker.metrics.request_error(PRODUCE_KEY, code.code());
-        let mut message = refused.to_string();
+        let record_errors = record_errors(refused);
+        // This is Kafka's message. The errors of the records have the timestamps and the limits.
+        let mut message = if code == ErrorCode::INVALID_TIMESTAMP && !record_errors.is_empty() {
+            "One or more records have been rejected due to invalid timestamp".to_owned()
+        } else {
+            refused.to_string()
+        };
         if let Refused::Partition(PartitionError::NoSpace(NoSpace::Full { .. })) = refused
             && let Some(why) = crate::observe::tier::obstacle(&self.broker, partition)
         {
             message = format!("{message}; tiered storage cannot free space: {why}");
         }
         Outcome {
-            record_errors: record_errors(refused),
+            record_errors,
             message: Some(message),
             current_leader: hosted::leader_of(&self.broker, partition, code),
             ..Outcome::failed(index, code)

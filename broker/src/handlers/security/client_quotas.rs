@@ -48,7 +48,10 @@ fn check_components(components: &[ComponentData]) -> Result<(), Failure> {
                 error.to_string(),
             ));
         }
-        Err(error) if !components.is_empty() => return Err(error.into()),
+        Err(error) if !components.is_empty() => {
+            let message = format!("Invalid entity filter component combination. {error}");
+            return Err(Failure::invalid_request(message));
+        }
         _ => {}
     }
     components

@@ -176,7 +176,11 @@ fn end_after(ctx: &RequestContext<'_>, hmac: &[u8], period_ms: i64) -> Reply<(Er
     let found = secret_key(ctx).and_then(|key| {
         let image = ctx.broker.metadata.image();
         let given = Secret::new(hmac);
-        let mut ids = image.credentials.tokens.keys();
+        // The metadata keeps an expired token until the next one is created.
+        let kept_ms = ctx.broker.config.tokens.expiry_check_interval_ms;
+        let oldest_ms = ctx.broker.clock.wall_ms().saturating_sub(kept_ms);
+        let tokens = image.credentials.tokens.iter();
+        let mut ids = tokens.filter_map(|(id, token)| (token.expiry_ms >= oldest_ms).then_some(id));
         // Compare the lengths first, because comparing secrets hashes everything that the client
         // sent.
         let is_given = |own: Secret| own.expose().len() == hmac.len() && own == given;

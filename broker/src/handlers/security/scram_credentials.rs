@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_controller::command::{SecurityChange, SecurityError};
+use ottla_controller::command::SecurityChange;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use ottla_protocol::messages::{
@@ -26,19 +26,22 @@ use crate::request::reply::Reply;
 /// The salt's size is limited because the salt is sent to any client that claims the user's name.
 const SALT_BYTES_MAX: usize = 1024;
 
-/// Collects one result per user. A user that is listed twice gets an error.
+/// Collects one result per user. A user that is listed twice gets an error, unless its first entry
+/// has one already.
 fn by_user<'a, T>(
     all: impl Iterator<Item = (&'a str, Result<T, Failure>)>,
+    repeated: impl Fn(&str) -> String,
 ) -> BTreeMap<&'a str, Result<T, Failure>> {
-    let twice = Failure::new(
-        ErrorCode::DUPLICATE_RESOURCE,
-        "the user appears more than once in the request",
-    );
+    let twice = |user| Failure::new(ErrorCode::DUPLICATE_RESOURCE, repeated(user));
     let mut users = BTreeMap::new();
     for (user, result) in all {
         users
             .entry(user)
-            .and_modify(|first| *first = Err(twice.clone()))
+            .and_modify(|first: &mut Result<T, Failure>| {
+                if first.is_ok() {
+                    *first = Err(twice(user));
+                }
+            })
             .or_insert(result);
     }
     users
@@ -66,12 +69,18 @@ pub fn describe(
         names.extend(known.keys().map(|name| &**name));
     }
     let find = |name: &str| {
-        known
-            .get(name)
-            .ok_or_else(|| SecurityError::NoCredential.into())
+        known.get(name).ok_or_else(|| {
+            let message =
+                format!("Attempt to describe a user credential that does not exist: {name}");
+            Failure::new(ErrorCode::RESOURCE_NOT_FOUND, message)
+        })
     };
-    let users = by_user(names.into_iter().map(|name| (name, find(name))));
-    let results = users.into_iter().map(|(user, found)| {
+    let repeated = "Cannot describe SCRAM credentials for the same user twice in a single request";
+    let users = by_user(names.into_iter().map(|name| (name, Ok(name))), |user| {
+        format!("{repeated}: {user}")
+    });
+    let results = users.into_iter().map(|(user, name)| {
+        let found = name.and_then(find);
         let mut result = described::DescribeUserScramCredentialsResult::default();
         (result.error_code, result.error_message) = code_and_message(&found);
         let infos = found.into_iter().flatten().map(|(mechanism, credential)| {
@@ -103,7 +112,8 @@ pub fn alter(
         .upsertions
         .iter()
         .map(|one| (&*one.name, change(&one.name, one.mechanism, Some(one))));
-    let changes = by_user(deletions.chain(upsertions));
+    let repeated = "A user credential cannot be altered twice in the same request";
+    let changes = by_user(deletions.chain(upsertions), |_| repeated.to_owned());
     let users = Vec::from_iter(changes.keys().map(text));
     submit(ctx, changes.into_values()).map(|outcomes| {
         let results = users.into_iter().zip(outcomes).map(|(user, outcome)| {
@@ -125,10 +135,10 @@ fn change(
     given: Option<&ScramCredentialUpsertion>,
 ) -> Result<SecurityChange, Failure> {
     if user.is_empty() {
-        return Err(unacceptable("the name of a user must not be empty"));
+        return Err(unacceptable("Username must not be empty"));
     }
     let mechanism = ScramMechanism::from_code(mechanism).ok_or_else(|| {
-        let message = "the mechanism must be SCRAM-SHA-256 or SCRAM-SHA-512";
+        let message = "Unknown SCRAM mechanism";
         Failure::new(ErrorCode::UNSUPPORTED_SASL_MECHANISM, message)
     })?;
     Ok(SecurityChange::Scram {
@@ -152,10 +162,12 @@ fn credential(
         None => given.iterations.cast_unsigned(),
     };
     if !ITERATIONS.contains(&iterations) {
-        let (min, max) = ITERATIONS.into_inner();
-        return Err(unacceptable(format!(
-            "the iteration count must be between {min} and {max}"
-        )));
+        let is_low = iterations < *ITERATIONS.start();
+        return Err(unacceptable(if is_low {
+            "Too few iterations"
+        } else {
+            "Too many iterations"
+        }));
     }
     if let Some(keys) = keys {
         return ScramCredential::from_keys(mechanism, keys, iterations)

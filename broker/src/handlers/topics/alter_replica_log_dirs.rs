@@ -2,6 +2,8 @@
 //! confirms that the move has started; DescribeLogDirs shows its progress. A private tagged field
 //! lists stray folders (logs that belong to no replica) to remove.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::health::StrayFolder;
@@ -11,6 +13,8 @@ use ottla_protocol::messages::alter_replica_log_dirs_response::{
 };
 use ottla_protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
 use ottla_protocol::private_tags::REMOVE_STRAYS_TAG;
+use ottla_protocol::topic_name;
+use ottla_protocol::types::TopicPartition;
 use ottla_replica::partition::PartitionError;
 
 use crate::broker::Logs;
@@ -23,7 +27,7 @@ pub fn handle(
     _ctx: &RequestContext<'_>,
     request: AlterReplicaLogDirsRequest,
 ) -> Reply<AlterReplicaLogDirsResponse> {
-    let mut results = Vec::new();
+    let mut results = BTreeMap::<_, Vec<_>>::new();
     for dir in &request.dirs {
         for topic in &dir.topics {
             let partitions = topic.partitions.iter().map(|&partition| {
@@ -31,14 +35,15 @@ pub fn handle(
                     .with_partition_index(partition)
                     .with_error_code(decide(&logs, dir, &topic.name.0, partition).0)
             });
-            results.push(
-                AlterReplicaLogDirTopicResult::default()
-                    .with_topic_name(topic.name.clone())
-                    .with_partitions(partitions.collect()),
-            );
+            results.entry(&topic.name).or_default().extend(partitions);
         }
     }
-    let mut response = AlterReplicaLogDirsResponse::default().with_results(results);
+    let results = results.into_iter().map(|(name, partitions)| {
+        AlterReplicaLogDirTopicResult::default()
+            .with_topic_name(name.clone())
+            .with_partitions(partitions)
+    });
+    let mut response = AlterReplicaLogDirsResponse::default().with_results(results.collect());
     if let Some(json) = request.unknown_tagged_fields.get(&REMOVE_STRAYS_TAG)
         && let Ok(folders) = serde_json::from_slice::<Vec<StrayFolder>>(json)
     {
@@ -56,7 +61,20 @@ fn decide(logs: &Logs<'_>, dir: &AlterReplicaLogDir, topic: &str, partition: i32
         return ErrorCode::KAFKA_STORAGE_ERROR;
     }
     let Some(partition) = logs.partitions.get(topic, partition) else {
-        return ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
+        // `kafka-reassign-partitions` asks before the new replica exists, and then asks again.
+        if topic_name::validate(topic).is_ok() {
+            logs.log_dirs
+                .prefer(TopicPartition::new(topic, partition), dir);
+        }
+        let image = logs.metadata.image();
+        return match image
+            .topics
+            .by_name(topic)
+            .and_then(|it| it.partition(partition))
+        {
+            Some(_) => ErrorCode::REPLICA_NOT_AVAILABLE,
+            None => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+        };
     };
     if dir.is_cordoned() && !partition.is_in(dir) {
         return ErrorCode::INVALID_REPLICA_ASSIGNMENT;

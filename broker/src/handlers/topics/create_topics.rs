@@ -10,12 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use uuid::Uuid;
 
-use ottla_config::alter::{self, AlterError};
+use ottla_config::alter;
 use ottla_controller::command::{
     AttachTopic, CreateTopicError, CreateTopics, CreatedTopic, NewTopic,
 };
 use ottla_controller::{Command, CommandReply};
-use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use ottla_protocol::messages::create_topics_response::{
     CreatableTopicConfigs, CreatableTopicResult,
@@ -163,18 +162,11 @@ fn configs(
         .iter()
         .map(|config| (&*config.name, config.value.as_deref()))
         .collect();
-    match alter::check_new_topic(last, topics.config) {
-        Ok(checked) => Ok(checked
-            .iter()
-            .map(|(key, value)| (owned(key), owned(value)))
-            .collect()),
-        // Elsewhere a null value is an invalid request, but for this API Kafka reports an invalid
-        // config.
-        Err(error @ AlterError::NullValue { .. }) => {
-            Err(Failure::new(ErrorCode::INVALID_CONFIG, error.to_string()))
-        }
-        Err(error) => Err(error.into()),
-    }
+    let checked = alter::check_new_topic(last, topics.config)?;
+    Ok(checked
+        .iter()
+        .map(|(key, value)| (owned(key), owned(value)))
+        .collect())
 }
 
 fn response(

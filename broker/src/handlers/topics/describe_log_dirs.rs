@@ -46,7 +46,7 @@ pub fn handle(
 }
 
 fn result(dir: &LogDir, topics: Vec<DescribeLogDirsTopic>) -> DescribeLogDirsResult {
-    let result = DescribeLogDirsResult::default().with_log_dir(text(&dir.path));
+    let result = DescribeLogDirsResult::default().with_log_dir(text(dir.absolute_path()));
     if !dir.is_online() {
         // As in Kafka, an offline directory is reported with only its path and an error.
         return result.with_error_code(ErrorCode::KAFKA_STORAGE_ERROR.0);

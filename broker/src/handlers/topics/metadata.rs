@@ -381,13 +381,25 @@ impl ResponseBuilder {
             .replicas
             .iter()
             .filter(|id| !image.brokers.is_alive(**id));
+        let mut error = leader.error_code(self.version);
+        let [mut replicas, mut isr] =
+            [&partition.replicas, &partition.isr].map(|ids| broker_ids(ids));
+        // Clients of version 0 fail on a replica that is not in the list of brokers.
+        if self.version == 0 && offline.clone().next().is_some() {
+            for ids in [&mut replicas, &mut isr] {
+                ids.retain(|id| image.brokers.is_alive(BrokerId(id.0)));
+            }
+            if error.is_ok() {
+                error = ErrorCode::REPLICA_NOT_AVAILABLE;
+            }
+        }
         MetadataResponsePartition::default()
-            .with_error_code(leader.error_code(self.version).0)
+            .with_error_code(error.0)
             .with_partition_index(index)
             .with_leader_id(leader.wire_id())
             .with_leader_epoch(partition.leader_epoch.0)
-            .with_replica_nodes(broker_ids(&partition.replicas))
-            .with_isr_nodes(broker_ids(&partition.isr))
+            .with_replica_nodes(replicas)
+            .with_isr_nodes(isr)
             .with_offline_replicas(offline.copied().map(broker_id).collect())
     }
 }

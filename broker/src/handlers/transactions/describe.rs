@@ -46,10 +46,8 @@ pub fn list(
     let is_wanted = |id: &str, value: &TransactionValue| {
         let states = &request.state_filters;
         let ids = &request.producer_id_filters;
-        let runs_ms = match value.state {
-            State::Ongoing => now_ms.saturating_sub(value.started_ms),
-            _ => 0,
-        };
+        // As in Kafka, a finished transaction counts from its start too.
+        let runs_ms = now_ms.saturating_sub(value.started_ms);
         (states.is_empty() || states.iter().any(|state| **state == *value.state.name()))
             && (ids.is_empty() || ids.iter().any(|id| id.0 == value.producer.id.0))
             && (request.duration_filter < 0 || runs_ms > request.duration_filter)

@@ -116,6 +116,7 @@ fn partitions_name_the_brokers_that_they_wait_for() {
 fn voters_are_judged_only_by_what_the_leader_knows() {
     let test = TestBroker::new();
     let voter = |id, end, silent_ms| ReplicaState {
+        directory_id: None,
         id: BrokerId(id),
         log_end_offset: Some(Offset(end)),
         silent_ms,

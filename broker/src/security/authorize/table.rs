@@ -153,4 +153,7 @@ table! {
         share_groups::describe_offsets;
     AlterShareGroupOffsetsRequest [Read Group, Read Topic] share_groups::alter_offsets;
     DeleteShareGroupOffsetsRequest [Delete Group, Read Topic] share_groups::delete_offsets;
+    StreamsGroupTopologyDescriptionUpdateRequest [Read Group] whole!(group_id);
+    UnregisterControllerRequest [Alter Cluster]
+        change!(|it| once(format!("unregister controller {}", it.controller_id)));
 }

@@ -2,6 +2,7 @@
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
+use ottla_protocol::types::TopicId;
 use ottla_security::acl::CLUSTER;
 
 use super::{GuardOutcome, Requester, Right, each, take_refused};
@@ -72,7 +73,12 @@ pub(super) fn commit(
         .refusal(transaction, &request.transactional_id)
         .or_else(|| requester.refusal(group, &request.group_id));
     let refused = take_refused(&mut request.topics, |topic| {
-        let error = of_all.or_else(|| requester.refusal(read, &topic.name))?;
+        let error = of_all.or_else(|| match requester.version {
+            txn_offset_commit::TOPIC_IDS_FROM.. => {
+                requester.refusal_by_id(read, TopicId(topic.topic_id))
+            }
+            _ => requester.refusal(read, &topic.name),
+        })?;
         Some(txn_offset_commit::topic_response(topic, || error))
     });
     if request.topics.is_empty() {

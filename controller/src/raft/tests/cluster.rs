@@ -104,6 +104,7 @@ impl Bus {
             snapshot_entries: 8,
             joins: self.joining.contains(&node),
             settings: QuorumSettings {
+                directory_id: None,
                 listed_voters: self.listed.iter().copied().map(BrokerId).collect(),
                 address: None,
             },

@@ -77,9 +77,9 @@ pub(super) const KEYS: &[Key] = &[
         "Whether classic groups can be converted to consumer groups (upgrade), consumer groups to \
          classic groups (downgrade), both (bidirectional) or neither (disabled).",
     )
-    .one_of(&["bidirectional", "upgrade", "downgrade", "disabled"])
+    .one_of_in_any_case(&["bidirectional", "upgrade", "downgrade", "disabled"])
     .sets(|c, v| {
-        let policy = MigrationPolicy::parse(v.text());
+        let policy = MigrationPolicy::parse(&v.text().to_ascii_lowercase());
         c.group_limits.consumer.migration_policy = policy.unwrap_or(MigrationPolicy::Disabled);
     }),
     int(
@@ -155,8 +155,7 @@ pub(super) const KEYS: &[Key] = &[
         "3000",
         "Time that an empty classic group waits for more members before its first rebalance.",
     )
-    .at_least(0)
-    .sets(|c, v| c.group_limits.initial_rebalance_delay_ms = v.i32()),
+    .sets(|c, v| c.group_limits.initial_rebalance_delay_ms = v.i32().max(0)),
     int(
         "group.max.session.timeout.ms",
         "1800000",
@@ -325,6 +324,14 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(1)
     .sets(|c, v| c.group_limits.share.timing.session_timeout_ms = v.i32()),
+    long(
+        "group.streams.acceptable.recovery.lag",
+        "10000",
+        "Lag at which the members of a streams group treat a task as caught up.",
+    )
+    .at_least(0)
+    .listed_when_set()
+    .combined(),
     int(
         "group.streams.assignment.interval.ms",
         "1000",
@@ -397,6 +404,14 @@ pub(super) const KEYS: &[Key] = &[
     .at_least(0)
     .combined(),
     int(
+        "group.streams.max.warmup.replicas",
+        "20",
+        "Maximum of streams.num.warmup.replicas.",
+    )
+    .at_least(0)
+    .listed_when_set()
+    .combined(),
+    int(
         "group.streams.min.assignment.interval.ms",
         "0",
         "Smallest assignment interval that a streams group may be configured with.",
@@ -418,6 +433,14 @@ pub(super) const KEYS: &[Key] = &[
     .at_least(1)
     .combined(),
     int(
+        "group.streams.min.task.offset.interval.ms",
+        "15000",
+        "Minimum of streams.task.offset.interval.ms.",
+    )
+    .at_least(1)
+    .listed_when_set()
+    .combined(),
+    int(
         "group.streams.num.standby.replicas",
         "0",
         "Number of standby replicas of each stateful task in a streams group.",
@@ -426,6 +449,14 @@ pub(super) const KEYS: &[Key] = &[
     .sets(|c, v| {
         c.group_limits.streams.defaults.standby_replicas = usize::try_from(v.i32()).unwrap_or(0);
     }),
+    int(
+        "group.streams.num.warmup.replicas",
+        "2",
+        "Maximum number of warm-up tasks in a streams group.",
+    )
+    .at_least(0)
+    .listed_when_set()
+    .without_effect(why::NO_WARMUP),
     list(
         "group.streams.rack.aware.assignment.tags",
         "",
@@ -440,6 +471,14 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(1)
     .sets(|c, v| c.group_limits.streams.defaults.timing.session_timeout_ms = v.i32()),
+    int(
+        "group.streams.task.offset.interval.ms",
+        "60000",
+        "How often the members of a streams group report the offsets of their tasks.",
+    )
+    .at_least(1)
+    .listed_when_set()
+    .combined(),
     unset(
         "group.streams.topology.description.plugin.class",
         KeyType::Class,

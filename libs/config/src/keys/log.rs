@@ -332,11 +332,12 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "max.decompressed.message.bytes",
         "2147483639",
-        "Maximum decompressed size of a record in a compressed batch.",
+        "Maximum decompressed size of a record in a compressed batch. Below its default, every \
+         compressed batch is decompressed.",
     )
     .between(1, 2_147_483_639)
     .cluster_wide()
-    .without_effect(why::DECOMPRESSED),
+    .topic_default(),
     int(
         "message.max.bytes",
         "1048588",

@@ -47,7 +47,6 @@ pub(super) const KEYS: &[Key] = &[
         "INFO",
         "Level of detail at which metrics are recorded.",
     )
-    .one_of(&["INFO", "DEBUG", "TRACE"])
     .without_effect(why::METRICS),
     long(
         "metrics.sample.window.ms",

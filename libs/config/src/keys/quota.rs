@@ -84,7 +84,7 @@ pub(super) const KEYS: &[Key] = &[
         "Maximum bytes per second for moving replicas between the log directories of this broker.",
     )
     .at_least(0)
-    .per_broker()
+    .cluster_wide()
     .listed_when_set()
     .sets(|c, v| c.alter_log_dirs_bytes_per_second = v.integer().unsigned_abs()),
     int(

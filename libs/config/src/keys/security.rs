@@ -24,12 +24,10 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "delegation.token.expiry.check.interval.ms",
         "3600000",
-        "Time between checks for expired delegation tokens.",
+        "Time after its expiry at which a delegation token is no longer known.",
     )
     .at_least(1)
-    .without_effect(
-        "an expired token is rejected immediately, and removed when the next token is created",
-    ),
+    .sets(|c, v| c.tokens.expiry_check_interval_ms = v.integer()),
     long(
         "delegation.token.expiry.time.ms",
         "86400000",
@@ -173,7 +171,6 @@ pub(super) const SASL_KEYS: &[Key] = &[
         "300",
         "Minimum time before its expiry at which a token is refreshed.",
     )
-    .between(0, 3600)
     .per_broker()
     .without_effect(why::PROVIDER),
     short(
@@ -181,7 +178,6 @@ pub(super) const SASL_KEYS: &[Key] = &[
         "60",
         "Shortest time between two renewals of a token.",
     )
-    .between(0, 900)
     .per_broker()
     .without_effect(why::PROVIDER),
     double(

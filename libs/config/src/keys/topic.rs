@@ -1,10 +1,13 @@
 //! The keys of topics, groups and client metrics subscriptions, as DescribeConfigs reports them. A
 //! topic key without an override takes the broker-wide value of its synonyms.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{inherited, why};
-use crate::key::{GrammarError, Key, Value, boolean, int, list, long, split_list, text};
+use crate::key::{
+    GrammarError, Key, KeyType, Value, boolean, int, list, long, split_list, text, unset,
+};
 use crate::table::TABLE_KEY;
 use crate::topic::ThrottledReplicas;
 use crate::topic::{
@@ -23,6 +26,28 @@ fn strategy(value: &Value) -> SubjectStrategy {
         Some("TopicRecordNameStrategy") => SubjectStrategy::TopicRecord,
         _ => SubjectStrategy::Topic,
     }
+}
+
+/// The default and the maximum of `max.decompressed.message.bytes`.
+const RECORD_BYTES_MAX: u32 = 2_147_483_639;
+
+fn tag_keys(text: &str) -> Result<(), GrammarError> {
+    let tags = split_list(text);
+    let distinct = BTreeSet::from_iter(tags.iter().filter(|tag| !tag.is_empty()));
+    (distinct.len() == tags.len())
+        .then_some(())
+        .ok_or(GrammarError("a list without empty or repeated tags"))
+}
+
+/// Defines one of Kafka's internal keys for computing assignments in the background.
+const fn offload(name: &'static str) -> Key {
+    boolean(
+        name,
+        "true",
+        "Whether assignments are computed in the background.",
+    )
+    .listed_when_set()
+    .without_effect(why::NO_OFFLOAD)
 }
 
 fn limit(value: &Value) -> Option<u64> {
@@ -156,6 +181,14 @@ pub const TOPIC_KEYS: &[Key] = &[
     .sets_topic(|t, v| t.follower_throttled = ThrottledReplicas::parse(v.list())),
     inherited("index.interval.bytes", "log.index.interval.bytes")
         .sets_topic(|t, v| t.index_interval_bytes = v.u32()),
+    unset(
+        "internal.segment.bytes",
+        KeyType::Int,
+        "Replaces segment.bytes, and may be below its minimum. It is meant for tests.",
+    )
+    .at_least(1)
+    .listed_when_set()
+    .sets_topic(|t, v| t.internal_segment_bytes = (!v.is_null()).then(|| v.u32())),
     list(
         "leader.replication.throttled.replicas",
         "",
@@ -185,7 +218,10 @@ pub const TOPIC_KEYS: &[Key] = &[
     inherited(
         "max.decompressed.message.bytes",
         "max.decompressed.message.bytes",
-    ),
+    )
+    .sets_topic(|t, v| {
+        t.max_decompressed_message_bytes = Some(v.u32()).filter(|max| *max < RECORD_BYTES_MAX)
+    }),
     inherited("max.message.bytes", "message.max.bytes")
         .sets_topic(|t, v| t.max_message_bytes = v.u32()),
     inherited(
@@ -373,6 +409,7 @@ pub const GROUP_KEYS: &[Key] = &[
         "group.consumer.assignment.interval.ms",
     )
     .combined(),
+    offload("consumer.assignor.offload.enable"),
     inherited(
         "consumer.heartbeat.interval.ms",
         "group.consumer.heartbeat.interval.ms",
@@ -419,6 +456,7 @@ pub const GROUP_KEYS: &[Key] = &[
         "group.share.assignment.interval.ms",
     )
     .combined(),
+    offload("share.assignor.offload.enable"),
     text(
         "share.auto.offset.reset",
         "latest",
@@ -465,6 +503,12 @@ pub const GROUP_KEYS: &[Key] = &[
     .combined(),
     inherited("share.session.timeout.ms", "group.share.session.timeout.ms").combined(),
     inherited(
+        "streams.acceptable.recovery.lag",
+        "group.streams.acceptable.recovery.lag",
+    )
+    .listed_when_set()
+    .combined(),
+    inherited(
         "streams.assignment.interval.ms",
         "group.streams.assignment.interval.ms",
     )
@@ -476,6 +520,7 @@ pub const GROUP_KEYS: &[Key] = &[
     )
     .synonyms(&["group.streams.assignors"])
     .without_effect(why::ONE_ASSIGNOR),
+    offload("streams.assignor.offload.enable"),
     inherited(
         "streams.heartbeat.interval.ms",
         "group.streams.heartbeat.interval.ms",
@@ -492,14 +537,26 @@ pub const GROUP_KEYS: &[Key] = &[
     )
     .combined(),
     inherited(
+        "streams.num.warmup.replicas",
+        "group.streams.num.warmup.replicas",
+    )
+    .listed_when_set(),
+    inherited(
         "streams.rack.aware.assignment.tags",
         "group.streams.rack.aware.assignment.tags",
     )
+    .grammar(tag_keys)
     .combined(),
     inherited(
         "streams.session.timeout.ms",
         "group.streams.session.timeout.ms",
     )
+    .combined(),
+    inherited(
+        "streams.task.offset.interval.ms",
+        "group.streams.task.offset.interval.ms",
+    )
+    .listed_when_set()
     .combined(),
 ];
 

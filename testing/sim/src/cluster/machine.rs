@@ -249,7 +249,7 @@ impl Machine {
                 .map(|event_queue| event_queue.quorum())
                 .filter(|quorum| quorum.leader == Some(self.id)),
             answers_at: None,
-            settings: Some(boot::quorum_settings(&self.config)),
+            settings: Some(boot::quorum_settings(&self.config, None)),
             voter_addresses: (self.event_queue().map(|it| it.voter_addresses()))
                 .unwrap_or_default(),
             broker_epoch: Some(
@@ -340,7 +340,7 @@ impl Machine {
         let cluster_peers = ClusterPeers {
             peers,
             voters: first_voters
-                .unwrap_or_else(|| boot::quorum_settings(&self.config).listed_voters),
+                .unwrap_or_else(|| boot::quorum_settings(&self.config, None).listed_voters),
             session,
             incarnation: self.incarnation(),
             joins,
