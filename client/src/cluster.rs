@@ -30,6 +30,7 @@ use crate::error::{Error, ErrorKind, Outcome, Reason};
 pub(crate) const OTTLA_VERSION: &str = "ottla.version";
 /// The maximum number of brokers that are queried in parallel.
 const THREADS_MAX: usize = 32;
+const CONTROLLER_ENDPOINT: i8 = 2;
 
 /// The settings for connecting to a cluster, from `-b`, `-X`, `--command-config` and `--timeout`.
 #[derive(Debug, Clone)]
@@ -51,6 +52,8 @@ pub struct Cluster {
     /// The cached coordinators, by key type (group or transactional id) and key.
     coordinators: BTreeMap<(i8, String), i32>,
     controller_id: i32,
+    /// Whether `addresses` are those of the controllers.
+    uses_controllers: bool,
     /// The id of the local broker, which is reached at the first bootstrap address instead of its
     /// advertised address.
     local_broker: Option<i32>,
@@ -68,6 +71,7 @@ impl Cluster {
             connections: BTreeMap::new(),
             coordinators: BTreeMap::new(),
             controller_id: -1,
+            uses_controllers: false,
             local_broker: None,
             isolation_level: 0,
         };
@@ -323,6 +327,39 @@ impl Cluster {
             self.controller_id = *first;
         }
         Ok(response)
+    }
+
+    /// Makes the controllers the known nodes, if the bootstrap address is a controller listener
+    /// (KIP-919). Returns their ids. Such a listener serves no Metadata request.
+    pub fn discover_controllers(&mut self) -> Outcome<Vec<i32>> {
+        let request =
+            api::DescribeClusterRequest::default().with_endpoint_type(CONTROLLER_ENDPOINT);
+        let response = self.any(|_| request)?;
+        accepted(
+            "listing the controllers",
+            response.error_code,
+            response.error_message,
+        )?;
+        let nodes = response.brokers.iter();
+        self.addresses = nodes
+            .map(|it| (it.broker_id.0, ottla_net::join(&it.host, it.port)))
+            .collect();
+        self.controller_id = response.controller_id.0;
+        self.uses_controllers = true;
+        if !self.addresses.contains_key(&self.controller_id) {
+            let what = "the metadata quorum has no leader";
+            return Err(Error::new(
+                Reason::UnknownBroker,
+                ErrorKind::Unavailable,
+                what,
+            ));
+        }
+        Ok(self.addresses.keys().copied().collect())
+    }
+
+    /// Whether this is a client of the controllers, and the node is not one of them.
+    pub fn is_out_of_reach(&self, node: i32) -> bool {
+        self.uses_controllers && !self.addresses.contains_key(&node)
     }
 
     /// Fetches the metadata of topics that must exist. The error for a missing topic suggests a

@@ -65,16 +65,17 @@ impl Resource<'_> {
     }
 
     /// Sends a request about a broker to that broker, and any other request to the controller.
+    /// A client of the controllers cannot reach the brokers, and asks a controller about them.
     fn ask<R>(&self, cluster: &mut Cluster, build: impl FnOnce(i16) -> R) -> Outcome<R::Response>
     where
         R: api::Request,
         R::Response: api::Response,
     {
         match self {
-            Resource::Broker(id) => cluster.on_broker(*id, i16::MAX, build),
-            Resource::Topic(_) | Resource::Group(_) | Resource::Cluster => {
-                cluster.on_controller(build)
+            Resource::Broker(id) if !cluster.is_out_of_reach(*id) => {
+                cluster.on_broker(*id, i16::MAX, build)
             }
+            _ => cluster.on_controller(build),
         }
     }
 }

@@ -14,6 +14,7 @@ mod crowd;
 mod data_folder;
 mod density;
 mod descriptors;
+mod elections;
 mod group_tool;
 mod health;
 mod holds;

@@ -308,6 +308,50 @@ fn logging_in(settings: Settings, user: &str, password: &str) -> Settings {
 }
 
 #[test]
+fn the_controller_listener_serves_tools_with_its_login_and_the_acls() -> Result<()> {
+    require!(OPENSSL);
+    let keys = Keys::new()?;
+    let place = |settings| {
+        let settings = keys
+            .with(settings, &format!("{SERVER}{LOGINS}"))
+            .with("listener.name.controller.ssl.client.auth", "none")
+            .with(
+                "authorizer.class.name",
+                "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+            )
+            .with("super.users", "User:broker");
+        Ok(logging_in(settings, "broker", "b"))
+    };
+    let mut cluster = Cluster::planned_on(keys.0.path(), 2, place)?;
+    (1..=2).try_for_each(|number| cluster.begin(number))?;
+    cluster.wait_until_ready()?;
+    let mut properties = cluster.settings(1).properties.iter();
+    let voters = properties.find(|(key, _)| key == "controller.quorum.voters");
+    let controller = voters
+        .and_then(|(_, all)| all.rsplit('@').next())
+        .context("a voter")?;
+    let run = |user: &str, password: &str, command: &str| {
+        let login = format!(
+            "security.protocol=sasl_ssl\nssl.ca.location=ca.crt\nsasl.mechanism=PLAIN\n\
+             sasl.username={user}\nsasl.password={password}\n"
+        );
+        fs::write(keys.0.path().join("login"), login)?;
+        keys.ok(&format!(
+            "ottla {command} --bootstrap-controller {controller} --command-config login 2>&1 ||
+             echo exit $?"
+        ))
+    };
+    has(&run("shop", "wrong", "kafka-acls --list")?, "exit 1")?;
+    has(&run("shop", "s", "kafka-acls --list")?, "needs ALTER")?;
+    let grant = "kafka-acls --add --cluster --operation Alter --allow-principal User:shop";
+    run("broker", "b", grant)?;
+    eventually(|| has(&run("shop", "s", "kafka-acls --list")?, "User:shop"))?;
+    let change = "kafka-configs --alter --broker 2 --add-config log.cleaner.threads=2";
+    has(&run("shop", "s", change)?, "ALTER_CONFIGS")?;
+    has(&run("broker", "b", change)?, "Completed updating")
+}
+
+#[test]
 fn three_brokers_with_every_listener_secured_survive_a_failover() -> Result<()> {
     require!(JAVA, KCAT, OPENSSL);
     let keys = Keys::new()?;

@@ -5,10 +5,13 @@ mod configure;
 mod decommission;
 mod describe;
 mod drain;
+mod elect;
 mod health;
 pub(super) mod log_dirs;
 mod moves;
+mod partitions_file;
 pub(super) mod progress;
+mod reassign;
 mod strays;
 mod upgrade;
 mod voter;
@@ -40,6 +43,10 @@ pub(crate) enum ClusterCommand {
     Balance(balance::BalanceArgs),
     /// List the partitions that are being moved; await, limit or cancel the moves
     Moves(moves::MovesArgs),
+    /// Move the partitions that a JSON file of kafka-reassign-partitions lists
+    Reassign(reassign::ReassignArgs),
+    /// Make the preferred replicas the leaders, or force an election for offline partitions
+    Elect(elect::ElectArgs),
     /// Hand over the partitions that a broker leads, for maintenance (Ottla brokers)
     Drain(drain::DrainArgs),
     /// Let a drained broker lead partitions again (Ottla brokers)
@@ -62,6 +69,8 @@ pub(crate) fn run(command: &ClusterCommand, client: &ClientArgs) -> Outcome {
         ClusterCommand::Upgrade(args) => upgrade::run(args, client),
         ClusterCommand::Balance(args) => balance::run(args, client),
         ClusterCommand::Moves(args) => moves::run(args, client),
+        ClusterCommand::Reassign(args) => reassign::run(args, client),
+        ClusterCommand::Elect(args) => elect::run(args, client),
         ClusterCommand::Drain(args) => drain::drain(args, client),
         ClusterCommand::Undrain(args) => drain::undrain(args, client),
         ClusterCommand::Decommission(args) => decommission::run(args, client),

@@ -21,7 +21,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::error::{ContextKind, ErrorKind};
-use clap::{Args, Command, CommandFactory, Parser};
+use clap::{ArgGroup, Args, Command, CommandFactory, Parser};
 use ottla_client::cluster::Cluster;
 use ottla_client::retry::Backoff;
 use ottla_client::values::key_value;
@@ -85,6 +85,36 @@ struct Connect {
     /// A file of client properties
     #[arg(long, aliases = ["producer.config", "consumer.config"], value_name = "FILE")]
     command_config: Option<PathBuf>,
+}
+
+/// The connection of a script that can also talk to the controllers (KIP-919).
+#[derive(Debug, Args)]
+#[command(mut_arg("bootstrap_server", |arg| {
+    arg.required(false).default_value("").hide_default_value(true)
+}))]
+#[command(group(ArgGroup::new("bootstrap").arg("bootstrap_server").required(true)))]
+struct AdminConnect {
+    #[command(flatten)]
+    brokers: Connect,
+    /// Controller listeners to use instead of brokers, separated by commas
+    #[arg(long, value_name = "HOST:PORT", group = "bootstrap")]
+    bootstrap_controller: Option<String>,
+}
+
+impl AdminConnect {
+    /// Also returns the ids of the brokers, or of the controllers.
+    fn open(&self) -> Outcome<(Cluster, Vec<i32>)> {
+        let mut properties = self.brokers.properties(&[], &[])?;
+        if let Some(controllers) = &self.bootstrap_controller {
+            properties.insert(BOOTSTRAP.to_owned(), controllers.clone());
+        }
+        let mut cluster = open(&properties, API_TIMEOUT_MS)?;
+        let nodes = match self.bootstrap_controller {
+            Some(_) => cluster.discover_controllers()?,
+            None => cluster.broker_ids()?,
+        };
+        Ok((cluster, nodes))
+    }
 }
 
 pub(crate) fn names() -> Vec<String> {

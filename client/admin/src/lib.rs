@@ -6,6 +6,7 @@ pub mod balance;
 pub mod concurrent_writes;
 pub mod decommission;
 pub mod deleted_topics;
+pub mod elections;
 pub mod filter;
 pub mod groups;
 mod number;

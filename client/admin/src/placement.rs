@@ -23,7 +23,7 @@ use ottla_protocol::types::BrokerId;
 use crate::deleted_topics;
 
 /// The maximum number of partitions in one request.
-const REQUEST_PARTITIONS_MAX: usize = 1_000;
+pub(crate) const REQUEST_PARTITIONS_MAX: usize = 1_000;
 
 pub struct Placement {
     /// All registered brokers. Those that are offline or do not respond are closed.

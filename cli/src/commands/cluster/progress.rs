@@ -1,5 +1,5 @@
-//! Starts the moves of a command, and serves its `--wait`: shows the progress, the time left, and
-//! why moves are stalled.
+//! Checks and starts the moves of a command, and serves its `--wait`: shows the progress, the time
+//! left, and why moves are stalled.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -20,6 +20,55 @@ const RATE_REPORTS: usize = 6;
 const UNREACHABLE_MAX: Duration = Duration::from_secs(60);
 /// How long a broker's metadata may lag behind an accepted reassignment.
 const STALE_MAX: Duration = Duration::from_secs(5);
+
+pub(crate) fn not_movable(name: &str, why: String) -> Fault {
+    Fault::new("E1232", Exit::Conflict, format!("{name} cannot be moved")).why(why)
+}
+
+/// Checks that the brokers that would get new replicas are running, and have space for all of them.
+pub(crate) fn check_new_replicas(placement: &Placement, targets: &[Target]) -> Outcome {
+    let loads = ottla_controller::balance::totals(&placement.brokers, &placement.partitions, &[]);
+    // `loads` has the moves in progress, but lacks the topics that are hidden from this user.
+    let mut used = Vec::from_iter(placement.brokers.iter().zip(&loads).map(|(broker, load)| {
+        let stored = placement
+            .usage
+            .all_replicas()
+            .filter(|(on, _)| *on == broker.id);
+        load.bytes.max(stored.map(|(_, size)| size).sum())
+    }));
+    for (topic, index, replicas) in targets {
+        let Some(at) = placement.position(topic, *index) else {
+            continue;
+        };
+        let partition = &placement.partitions[at];
+        let refusal = |why| Err(not_movable(&format!("{topic}-{index}"), why));
+        for id in replicas
+            .iter()
+            .flatten()
+            .filter(|id| !partition.replicas.contains(id))
+        {
+            let Some(at) = placement.brokers.iter().position(|broker| broker.id == *id) else {
+                return Err(Fault::new(
+                    "E1231",
+                    Exit::NotFound,
+                    format!("broker {id} is not registered"),
+                )
+                .hint("`ottla cluster describe` lists the brokers"));
+            };
+            if placement.offline.contains(id) {
+                return refusal(format!("broker {id} is offline"));
+            }
+            used[at] += partition.size_bytes;
+            if placement.brokers[at]
+                .capacity_bytes
+                .is_some_and(|bytes| bytes < used[at])
+            {
+                return refusal(format!("broker {id} does not have enough free disk space"));
+            }
+        }
+    }
+    Ok(())
+}
 
 /// Starts or cancels reassignments, and fails with the first refusal.
 pub(crate) fn reassign(cluster: &mut Cluster, targets: &[Target]) -> Outcome {

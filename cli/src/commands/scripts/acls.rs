@@ -8,7 +8,7 @@ use ottla_security::Principal;
 use ottla_security::acl::{Acl, CLUSTER, Operation, PatternType, Permission, ResourceType};
 use ottla_security::filter::{AclFilter, Patterns};
 
-use super::{Connect, commas};
+use super::{AdminConnect, commas};
 use crate::fault::{Fault, Outcome};
 use crate::output::{confirmed, put};
 
@@ -18,7 +18,7 @@ use crate::output::{confirmed, put};
     .conflicts_with_all(["list", "operation", "deny_principal", "deny_host"])))]
 pub(super) struct AclsArgs {
     #[command(flatten)]
-    connect: Connect,
+    connect: AdminConnect,
     /// Add ACLs
     #[arg(long, group = "action")]
     add: bool,
@@ -306,7 +306,7 @@ fn add(args: &AclsArgs) -> Outcome {
         ));
     }
     let changes = args.changes()?;
-    let cluster = &mut args.connect.open()?;
+    let cluster = &mut args.connect.open()?.0;
     let existing = acls::describe(cluster)?;
     for (_, wanted) in changes {
         let (old, new): (Vec<_>, Vec<_>) =
@@ -332,7 +332,7 @@ fn add(args: &AclsArgs) -> Outcome {
 
 fn remove(args: &AclsArgs) -> Outcome {
     let changes = args.changes()?;
-    let cluster = &mut args.connect.open()?;
+    let cluster = &mut args.connect.open()?.0;
     let mut found = acls::describe(cluster)?;
     found.retain(|acl| {
         changes.iter().any(|(resource, named)| {
@@ -351,7 +351,7 @@ fn remove(args: &AclsArgs) -> Outcome {
 
 fn list(args: &AclsArgs) -> Outcome {
     let filters = Vec::from_iter(args.resources().into_iter().map(|one| args.filter(one)));
-    let mut found = acls::describe(&mut args.connect.open()?)?;
+    let mut found = acls::describe(&mut args.connect.open()?.0)?;
     found.retain(|acl| filters.is_empty() || filters.iter().any(|filter| filter.matches(acl)));
     if args.principal.is_empty() {
         put(&listing(&found));

@@ -7,7 +7,7 @@ use ottla_client::cluster::Cluster;
 use ottla_client::configuration::{Changed, Resource, change};
 use ottla_client::values::key_value;
 
-use super::{Connect, topics_like, unsupported};
+use super::{AdminConnect, topics_like, unsupported};
 use crate::arguments::properties;
 use crate::commands::configure::entries;
 use crate::fault::{Exit, Fault, Outcome};
@@ -34,7 +34,7 @@ const SOURCES: [&str; 9] = [
 #[command(group(ArgGroup::new("changes").multiple(true).conflicts_with("describe")))]
 pub(super) struct ConfigsArgs {
     #[command(flatten)]
-    connect: Connect,
+    connect: AdminConnect,
     /// Show the keys that are set
     #[arg(long, group = "action")]
     describe: bool,
@@ -92,9 +92,12 @@ pub(super) fn run(args: &ConfigsArgs) -> Outcome {
         .flatten()
         .next();
     let changed = changed(args)?;
-    let cluster = &mut args.connect.open()?;
-    let brokers = cluster.broker_ids()?;
-    let topics = topics_like(cluster, ".*", true)?;
+    let (mut cluster, brokers) = args.connect.open()?;
+    let cluster = &mut cluster;
+    let topics = match (entity_type, name) {
+        ("topics", None) => topics_like(cluster, ".*", true)?,
+        _ => Vec::new(),
+    };
     let groups = match (entity_type, name) {
         ("groups", None) => cluster.list_groups(&[], &[])?,
         _ => Vec::new(),
@@ -111,7 +114,9 @@ pub(super) fn run(args: &ConfigsArgs) -> Outcome {
             let id = id
                 .parse()
                 .map_err(|_| Fault::usage(format!("\"{id}\" is not a broker id")))?;
-            cluster.existing_broker(id)?;
+            if !cluster.is_out_of_reach(id) {
+                cluster.existing_broker(id)?;
+            }
             vec![Resource::Broker(id)]
         }
         _ if args.entity_default || args.broker_defaults => vec![Resource::Cluster],

@@ -5,7 +5,9 @@ use ottla_admin::placement::Placement;
 use ottla_protocol::types::BrokerId;
 
 use crate::arguments::ClientArgs;
-use crate::commands::cluster::progress::{reassign, wait_for_targets};
+use crate::commands::cluster::progress::{
+    check_new_replicas, not_movable, reassign, wait_for_targets,
+};
 use crate::fault::{Exit, Fault, Outcome};
 use crate::output::notice;
 
@@ -38,9 +40,6 @@ pub(super) fn run(args: &MoveArgs, client: &ClientArgs) -> Outcome {
             format!("partition {name} does not exist"),
         )
     })?;
-    let refusal = |why: String| {
-        Fault::new("E1232", Exit::Conflict, format!("{name} cannot be moved")).why(why)
-    };
     let replicas: Vec<_> = args.to.iter().copied().map(BrokerId).collect();
     if replicas.len() != partition.replicas.len() {
         let why = format!(
@@ -48,37 +47,11 @@ pub(super) fn run(args: &MoveArgs, client: &ClientArgs) -> Outcome {
             partition.replicas.len(),
             replicas.len()
         );
-        return Err(
-            refusal(why).hint("`ottla topic alter --replicas` changes the number of replicas")
-        );
-    }
-    let loads = ottla_controller::balance::totals(&placement.brokers, &placement.partitions, &[]);
-    for id in replicas
-        .iter()
-        .filter(|id| !partition.replicas.contains(id))
-    {
-        let Some(at) = placement.brokers.iter().position(|broker| broker.id == *id) else {
-            return Err(Fault::new(
-                "E1231",
-                Exit::NotFound,
-                format!("broker {id} is not registered"),
-            )
-            .hint("`ottla cluster describe` lists the brokers"));
-        };
-        let capacity = placement.brokers[at].capacity_bytes;
-        if placement.offline.contains(id) {
-            return Err(refusal(format!("broker {id} is offline")));
-        }
-        // `loads` has the moves in progress, but lacks the topics that are hidden from this user.
-        let stored = placement.usage.all_replicas().filter(|(on, _)| on == id);
-        let used = loads[at].bytes.max(stored.map(|(_, size)| size).sum());
-        if capacity.is_some_and(|bytes| bytes < used + partition.size_bytes) {
-            return Err(refusal(format!(
-                "broker {id} does not have enough free disk space"
-            )));
-        }
+        return Err(not_movable(&name, why)
+            .hint("`ottla topic alter --replicas` changes the number of replicas"));
     }
     let targets = [(partition.topic.clone(), partition.index, Some(replicas))];
+    check_new_replicas(&placement, &targets)?;
     reassign(&mut cluster, &targets)?;
     if args.wait {
         wait_for_targets(&mut cluster, &targets)?;

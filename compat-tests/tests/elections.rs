@@ -1,0 +1,126 @@
+//! `ottla cluster elect` and `ottla cluster reassign` on real nodes.
+
+use std::fs;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use ottla_compat_tests::cluster::Cluster;
+use ottla_compat_tests::rust_client::{self as client, Producer};
+use ottla_compat_tests::upgrade::{ottla, ottla_ok};
+use ottla_testkit::wait::until_true;
+
+/// Starts three nodes with two log directories each, and a topic `t` with one partition.
+fn start(folder: &std::path::Path) -> Result<Cluster> {
+    let mut cluster = Cluster::planned_on(folder, 3, |settings| {
+        let data = settings.data().display().to_string();
+        Ok(settings.with("log.dirs", format!("{data},{data}2")))
+    })?;
+    (1..=3).try_for_each(|number| cluster.begin(number))?;
+    cluster.wait_until_ready()?;
+    client::create_topic(&cluster.bootstrap, "t", 1, &[("min.insync.replicas", "1")])?;
+    cluster.wait_until_whole("t")?;
+    Ok(cluster)
+}
+
+/// Returns the command for a file, saved as Windows saves it, that gives `t-0` these fields.
+fn reassignment(cluster: &Cluster, fields: &str) -> Result<String> {
+    let file = cluster.settings(1).folder.join("moves.json");
+    let entry = format!(r#"{{"topic":"t","partition":0,{fields}}}"#);
+    fs::write(
+        &file,
+        format!("\u{feff}{{\"version\":1,\r\n\"partitions\":[{entry}]}}\r\n"),
+    )?;
+    Ok(format!("cluster reassign {} --wait", file.display()))
+}
+
+fn produce(cluster: &Cluster, value: &str) -> Result<()> {
+    let producer = Producer::retrying(&cluster.bootstrap)?;
+    producer.send_value("t", 0, value.as_bytes())?;
+    producer.flush(Duration::from_secs(120))?;
+    ensure!(producer.deliveries.first_error().is_none());
+    Ok(())
+}
+
+fn until_led_by(cluster: &Cluster, leader: i32, in_sync: usize) -> Result<()> {
+    until_true("the partition has the expected leader and ISR", || {
+        let places = cluster.places("t").unwrap_or_default();
+        Ok(places
+            .iter()
+            .any(|it| (it.leader, it.in_sync.len()) == (leader, in_sync)))
+    })
+    .with_context(|| cluster.log_tails())
+}
+
+#[test]
+fn kafkas_file_moves_a_partition_to_its_brokers_and_directories() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let cluster = start(folder.path())?;
+    produce(&cluster, "one")?;
+    for (fields, cause) in [
+        (r#""replicas":[9]"#, "broker 9 is not registered"),
+        (
+            r#""replicas":[1],"log_dirs":["/absent"]"#,
+            "no working log directory",
+        ),
+    ] {
+        let refused = ottla(&cluster.bootstrap, &reassignment(&cluster, fields)?)?;
+        ensure!(
+            !refused.status.success() && refused.all().contains(cause),
+            "{}",
+            refused.all()
+        );
+    }
+    ensure!(cluster.places("t")?[0].in_sync.len() == 3);
+    ottla_ok(
+        &cluster.bootstrap,
+        &reassignment(&cluster, r#""replicas":[1]"#)?,
+    )?;
+
+    let second = [3, 1].map(|number| format!("{}2", cluster.settings(number).data().display()));
+    let fields = format!(r#""replicas":[3,1],"log_dirs":{second:?}"#);
+    ottla_ok(&cluster.bootstrap, &reassignment(&cluster, &fields)?)?;
+    for directory in second {
+        ensure!(fs::exists(format!("{directory}/t-0"))?, "{directory}");
+    }
+    until_led_by(&cluster, 3, 2)?;
+    ensure!(client::read_all(&cluster.bootstrap, "t", 0)?.len() == 1);
+    Ok(())
+}
+
+#[test]
+fn an_offline_partition_gets_a_leader_only_with_consent_and_its_preferred_one_later() -> Result<()>
+{
+    let folder = tempfile::tempdir()?;
+    let mut cluster = start(folder.path())?;
+    let third = format!("127.0.0.1:{}", cluster.settings(3).port);
+    ottla_ok(&third, &reassignment(&cluster, r#""replicas":[1,2]"#)?)?;
+    until_led_by(&cluster, 1, 2)?;
+    produce(&cluster, "kept")?;
+    cluster.take(2)?.stop()?;
+    until_led_by(&cluster, 1, 1)?;
+    produce(&cluster, "lost")?;
+    cluster.take(1)?.kill()?;
+    cluster.begin(2)?;
+    cluster.wait_until_ready()?;
+    until_true("health recommends the election", || {
+        Ok(ottla(&third, "cluster health")?
+            .all()
+            .contains("cluster elect --unclean"))
+    })?;
+
+    ensure!(!ottla(&third, "cluster elect --unclean")?.status.success());
+    ensure!(!ottla(&third, "cluster elect t")?.status.success());
+    ensure!(ottla_ok(&third, "cluster elect --unclean --dry-run")?.contains("NEEDED"));
+    ensure!(ottla_ok(&third, "cluster elect t:0 --unclean --yes")?.contains("ELECTED"));
+    until_led_by(&cluster, 2, 1)?;
+    ensure!(client::read_all(&third, "t", 0)?.len() == 1);
+    let (_, metrics) = cluster.broker(2)?.http_get("/metrics")?;
+    ensure!(metrics.contains("uncleanleaderelections_total 1"));
+
+    cluster.begin(1)?;
+    cluster.wait_until_ready()?;
+    until_true("the first replica is in sync, and is elected", || {
+        Ok(ottla(&third, "cluster elect")?.status.success())
+    })?;
+    until_led_by(&cluster, 1, 2)
+}
