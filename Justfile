@@ -74,6 +74,10 @@ tsan *ARGS:
 compat *ARGS:
     scripts/compat {{ARGS}}
 
+# Apache Kafka's own cluster tests against Ottla: just conformance MetadataRequestTest
+conformance *ARGS:
+    scripts/conformance {{ARGS}}
+
 # Benchmarks: just bench defaults, just bench scenarios S1 --scale 0.2, just bench floors
 bench *ARGS:
     scripts/bench {{ARGS}}

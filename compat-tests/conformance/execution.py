@@ -130,6 +130,17 @@ class ClassRun:
         kept = [row for row in self.rows() if row[0] not in names]
         self.file.write_text("".join("\t".join(row) + "\n" for row in kept))
 
+    def adopt(self, binary_digest: str, keep_results: bool) -> bool:
+        """Drops the results of other binaries, unless asked not to. Returns whether any remain."""
+        stamp = self.folder / "binary.sha256"
+        if stamp.exists() and stamp.read_text() == binary_digest:
+            return False
+        if not keep_results:
+            self.file.write_text("")
+        is_mixed = bool(self.rows())
+        stamp.write_text("" if is_mixed else binary_digest)
+        return is_mixed
+
     def pending(self) -> list[str]:
         return sorted(self.methods.keys() - {row[0] for row in self.rows()})
 
@@ -150,7 +161,7 @@ class ClassRun:
         command = [
             *[*ISOLATED, str(work), *JAVA, "-ea", *tests.class_path(*own)],
             f"-Djava.io.tmpdir={work}",
-            "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
+            f"-Dlog4j2.configurationFile={HERE / 'log4j2.properties'}",
             *["-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote"],
             *(f"-javaagent:{jar}" for jar in tests.jars if jar.name.startswith("mockito-core")),
             "--add-opens=java.security.jgss/sun.security.krb5=ALL-UNNAMED",

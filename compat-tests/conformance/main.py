@@ -1,6 +1,7 @@
 """Runs Apache Kafka's own cluster tests against Ottla (OTTLA_BIN, or a release build)."""
 
 import argparse
+import hashlib
 import os
 import signal
 import subprocess
@@ -20,8 +21,8 @@ def arguments() -> argparse.Namespace:
         "--quick": "select the tests of quick.txt, which take about a minute",
         "--list": "only print the selected methods",
         "--kafka": "run on Apache Kafka, as a control",
-        "--resume": "keep the earlier results, and run the methods that have none",
-        "--failed": "like --resume, but also run the methods with unexpected results",
+        "--resume": "keep this binary's results, and run the methods that have none",
+        "--failed": "keep the expected results of any binary, and run the other methods",
         "--update": "write the result of all tests to the compatibility page",
     }.items():
         parser.add_argument(flag, action="store_true", help=text)
@@ -49,11 +50,14 @@ def select(methods: list[Method], patterns: list[str]) -> list[Method]:
     return sorted(selected)
 
 
-def choose_binary() -> None:
+def choose_binary() -> str:
+    """Sets OTTLA_BIN, and returns the digest of that file."""
     binary = os.environ.get("OTTLA_BIN") or subprocess.check_output("scripts/build", text=True)
     os.environ["OTTLA_BIN"] = os.path.abspath(binary.strip())
     if not os.access(os.environ["OTTLA_BIN"], os.X_OK):
         sys.exit(f"conformance: OTTLA_BIN is not a program: {binary}")
+    with open(os.environ["OTTLA_BIN"], "rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()
 
 
 def execute(tests: Tests, runs: list[ClassRun], jobs: int) -> None:
@@ -80,10 +84,10 @@ def main() -> int:
     if args.list:
         print(*methods, sep="\n")
         return 0
-    if not args.kafka:
-        choose_binary()
+    digest = "Kafka" if args.kafka else choose_binary()
     classes = groupby(methods, key=lambda method: method.java_class)
     runs = [ClassRun(list(of_class), args.kafka) for _, of_class in classes]
+    mixed = sum(run.adopt(digest, keep_results=args.failed) for run in runs)
     for run in runs:
         if args.failed:
             wrong = (one for one in run.results() if verdicts.objection(one, args.kafka))
@@ -106,6 +110,8 @@ def main() -> int:
     )
     if counts["failed"]:
         return 1
+    if mixed:
+        sys.exit(f"conformance: {mixed} classes have results of another binary; run --resume")
     if args.update:
         PAGE.write_text(verdicts.page(results))
     elif not args.tests and not args.kafka and PAGE.read_text() != verdicts.page(results):

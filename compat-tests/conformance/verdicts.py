@@ -82,9 +82,12 @@ class Verdicts:
         ran = ["pass", "difference", *EXCLUSIONS]
         totals = Counter(map(self.of, results))
         passed, eligible = totals["pass"], totals["pass"] + totals["difference"]
-        lines = [
+        summary = (
             f"**Ottla passes {passed:,} of the {eligible:,} cases of Apache Kafka's own cluster"
-            f" tests that apply to it ({passed * 1000 // eligible / 10} %).**",
+            f" tests that apply to it ({passed * 1000 // eligible / 10} %).**"
+        )
+        lines = [
+            summary,
             "",
             f"| Cases | {' | '.join(SUITES.values())} | all |",
             "|---|" + "---:|" * (len(SUITES) + 1),

@@ -37,6 +37,7 @@ public record LogViews(Node node) {
     public LogManager logManager() {
         return Partial.of(LogManager.class, Map.of(
             "getLog", a -> log((TopicPartition) a[0], a.length > 1 && (boolean) a[1]),
+            "isLogDirOnline", a -> directories().stream().anyMatch(one -> one.logDir().equals(a[0]) && one.errorCode() == 0),
             "liveLogDirs", a -> node.shared.brokerConfig().logDirs().stream().map(File::new).toList()));
     }
 
@@ -54,15 +55,22 @@ public record LogViews(Node node) {
             "dir", a -> new File(replica.directory, id.toString()),
             "parentDir", a -> replica.directory,
             "size", a -> replica(id, isFuture).orElseThrow().bytes,
-            "config", a -> new LogConfig(node.probe.configs(ConfigResource.Type.TOPIC, id.topic(), false)),
+            "config", a -> new LogConfig(node.probe.configs(ConfigResource.Type.TOPIC, id.topic(), false),
+                node.probe.configs(ConfigResource.Type.TOPIC, id.topic(), true).stringPropertyNames()),
             "logStartOffset", a -> offset(id, ListOffsetsRequest.EARLIEST_TIMESTAMP),
             "logEndOffset", a -> offset(id, ListOffsetsRequest.LATEST_TIMESTAMP))));
     }
 
+    private List<DescribeLogDirsResult> directories() {
+        return node.probe.<DescribeLogDirsResponseData>ask(new DescribeLogDirsRequestData().setTopics(null)).results();
+    }
+
     private Optional<Replica> replica(TopicPartition id, boolean isFuture) {
-        if (!node.isRunning()) throw new NoSuchMethodError("the logs of a stopped broker");
-        DescribeLogDirsResponseData response = node.probe.ask(new DescribeLogDirsRequestData().setTopics(null));
-        for (DescribeLogDirsResult directory : response.results()) {
+        if (!node.isRunning()) {
+            return node.shared.brokerConfig().logDirs().stream().filter(path -> !isFuture && new File(path, id.toString()).exists())
+                .map(path -> new Replica(path, -1)).findAny();
+        }
+        for (DescribeLogDirsResult directory : directories()) {
             for (var topic : directory.topics()) {
                 for (var partition : topic.partitions()) {
                     if (id.equals(new TopicPartition(topic.name(), partition.partitionIndex())) && partition.isFutureKey() == isFuture) {

@@ -122,7 +122,9 @@ public final class MetadataViews {
         return values.isEmpty() ? Optional.empty() : Optional.of(new GroupConfig(values));
     }
 
+    /** As in Kafka, a stopped node has none. */
     public MetadataLoader loader() {
+        if (!node.isRunning()) return null;
         return Partial.of(MetadataLoader.class, Map.of("lastAppliedOffset", a -> node.probe.metadataOffset()));
     }
 

@@ -62,6 +62,7 @@ public final class Node {
                 return !config.isBroker() || probe.metadata().brokers().find(shared.brokerConfig().nodeId()) != null;
             });
             RUNNING.add(this);
+            if (MetricViews.areNeeded()) new MetricViews(this).register();
         } catch (Exception e) {
             stop(false);
             throw new IllegalStateException("Ottla did not start: " + e.getMessage(), e);

@@ -37,6 +37,7 @@ final class NodeConfig {
 
     final Map<String, String> values = new TreeMap<>();
     final Map<String, Integer> ports = new LinkedHashMap<>();
+    final int httpPort = NEXT_PORT.getAndIncrement();
     final List<LoginProxy.Login> logins = new ArrayList<>();
     private final Map<String, String> protocols = new TreeMap<>();
     private final KafkaConfig kafka;
@@ -52,16 +53,20 @@ final class NodeConfig {
         if (!values.containsKey("log.dir")) values.putIfAbsent("log.dirs", kafka.metadataLogDir());
         String jaas = System.getProperty("java.security.auth.login.config");
         if (jaas != null && Files.exists(Path.of(jaas))) values.put("ottla.sasl.jaas.file", jaas);
-        values.put("ottla.http.listeners", "");
+        values.put("ottla.http.listeners", MetricViews.areNeeded() ? "http://127.0.0.1:" + httpPort : "");
         // This is Kafka's default. Ottla's is too short for a machine that runs several classes at once.
         values.putIfAbsent("broker.session.timeout.ms", "9000");
         if (isBroker() && (hasAuthorizer() || kafka.interBrokerSecurityProtocol() != SecurityProtocol.PLAINTEXT)) {
             addProbeListener();
+            // The tests of OAuth clients give their single broker no way to get a token for itself.
+            if ("OAUTHBEARER".equals(values.get("sasl.mechanism.inter.broker.protocol"))) replicateOverProbeListener();
         }
         if (hasAuthorizer()) {
-            // This subclass only counts calls, for the few cases that ask it.
-            values.replace("authorizer.class.name", "kafka.api.SslAdminIntegrationTest$TestableStandardAuthorizer",
-                "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
+            // These subclasses behave like their base class in all but a few cases.
+            for (String subclass : List.of("kafka.api.SslAdminIntegrationTest$TestableStandardAuthorizer",
+                    "kafka.server.AlterCredentialsTest$TestStandardAuthorizer")) {
+                values.replace("authorizer.class.name", subclass, "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
+            }
             String rules = CERTIFICATE_RULES.get(values.getOrDefault(BUILDER, ""));
             if (rules != null) {
                 values.remove(BUILDER);
@@ -141,6 +146,12 @@ final class NodeConfig {
         addSuperUser(PROBE);
     }
 
+    private void replicateOverProbeListener() {
+        values.remove("security.inter.broker.protocol");
+        values.put("inter.broker.listener.name", PROBE);
+        values.put("sasl.mechanism.inter.broker.protocol", "PLAIN");
+    }
+
     private void addSuperUser(String user) {
         values.merge("super.users", "User:" + user, (others, added) -> others + ";" + added);
     }
@@ -167,9 +178,7 @@ final class NodeConfig {
         addSuperUser("ANONYMOUS");
         if (!isBroker()) return;
         values.putIfAbsent("advertised.listeners", values.get("listeners"));
-        values.remove("security.inter.broker.protocol");
-        values.put("inter.broker.listener.name", PROBE);
-        values.put("sasl.mechanism.inter.broker.protocol", "PLAIN");
+        replicateOverProbeListener();
         for (String name : listeners) {
             if (kafka.controllerListenerNames().contains(name)) continue;
             var context = new PlaintextAuthenticationContext(InetAddress.getLoopbackAddress(), name);

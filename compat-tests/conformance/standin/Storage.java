@@ -37,11 +37,19 @@ final class Storage {
             ScramParser.take().forEach(user -> arguments.add("--add-scram=" + user));
             if (!config.values.containsKey("controller.quorum.voters")) arguments.add(initialControllers(metadata));
         }
+        Path identity = Path.of(metadata, "meta.properties");
+        var chosen = shared.metaPropsEnsemble().logDirProps().get(metadata);
+        var directoryId = chosen == null ? null : chosen.directoryId().orElse(null);
         boolean isNew = emptyOnce(shared, metadata);
         for (String directory : config.values.getOrDefault("log.dirs", config.values.get("log.dir")).split(",")) {
             emptyOnce(shared, directory);
         }
-        if (isNew && Node.spawn(arguments).waitFor() != 0) throw Node.lastError();
+        if (!isNew) return;
+        if (Node.spawn(arguments).waitFor() != 0) throw Node.lastError();
+        // Some tests expect the directory id that the harness has chosen.
+        if (directoryId != null) {
+            Files.writeString(identity, Files.readString(identity).replaceAll("(?m)^directory.id=.*", "directory.id=" + directoryId));
+        }
     }
 
     /** Empties a directory unless Ottla has used it. Only the JVM's own working directory may be changed. */

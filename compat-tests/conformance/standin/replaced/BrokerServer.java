@@ -2,11 +2,13 @@
 package kafka.server;
 
 import conformance.LogViews;
+import conformance.MetricViews;
 import conformance.SecurityViews;
 import java.time.Duration;
 import kafka.network.SocketServer;
 import kafka.raft.KafkaRaftManager;
 import org.apache.kafka.common.internals.Plugin;
+import org.apache.kafka.common.metrics.Metrics;
 import org.apache.kafka.common.network.ListenerName;
 import org.apache.kafka.common.security.token.delegation.internals.DelegationTokenCache;
 import org.apache.kafka.coordinator.group.GroupConfigManager;
@@ -40,6 +42,7 @@ public class BrokerServer implements KafkaBroker {
     public GroupConfigManager groupConfigManager() { return shared.metadata.groupConfigs(); }
     public ReplicaManager replicaManager() { return new LogViews(shared.node).replicaManager(); }
     public LogManager logManager() { return new LogViews(shared.node).logManager(); }
+    public Metrics metrics() { return new MetricViews(shared.node).metrics(); }
     public scala.Option<Plugin<Authorizer>> authorizerPlugin() { return new SecurityViews(shared.node).authorizer(); }
     public DelegationTokenCache tokenCache() { return new SecurityViews(shared.node).tokens(); }
     public CredentialProvider credentialProvider() { return new SecurityViews(shared.node).credentials(); }

@@ -4,6 +4,7 @@ package kafka.server;
 import java.time.Duration;
 import kafka.network.SocketServer;
 import org.apache.kafka.common.internals.Plugin;
+import org.apache.kafka.common.metrics.Metrics;
 import org.apache.kafka.common.network.ListenerName;
 import org.apache.kafka.common.security.token.delegation.internals.DelegationTokenCache;
 import org.apache.kafka.coordinator.group.GroupCoordinator;
@@ -29,6 +30,7 @@ public interface KafkaBroker {
     GroupCoordinator groupCoordinator();
     ReplicaManager replicaManager();
     LogManager logManager();
+    Metrics metrics();
     scala.Option<Plugin<Authorizer>> authorizerPlugin();
     DelegationTokenCache tokenCache();
     CredentialProvider credentialProvider();
