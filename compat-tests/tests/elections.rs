@@ -1,12 +1,16 @@
-//! `ottla cluster elect` and `ottla cluster reassign` on real nodes.
+//! The commands for recoveries on real nodes: elections, reassignments, and `kafka-configs` on a
+//! controller.
 
 use std::fs;
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::cluster::Cluster;
 use ottla_compat_tests::rust_client::{self as client, Producer};
 use ottla_compat_tests::upgrade::{ottla, ottla_ok};
+use ottla_testkit::broker::{Broker, Settings, ottla_binary};
+use ottla_testkit::process;
 use ottla_testkit::wait::until_true;
 
 /// Starts three nodes with two log directories each, and a topic `t` with one partition.
@@ -123,4 +127,35 @@ fn an_offline_partition_gets_a_leader_only_with_consent_and_its_preferred_one_la
         Ok(ottla(&third, "cluster elect")?.status.success())
     })?;
     until_led_by(&cluster, 1, 2)
+}
+
+#[test]
+fn a_controller_changes_the_configuration_of_a_stopped_broker() -> Result<()> {
+    let (folder, other) = (tempfile::tempdir()?, tempfile::tempdir()?);
+    let cluster = Cluster::start(folder.path(), 2)?;
+    let mut properties = cluster.settings(1).properties.iter();
+    let (key, voters) = properties
+        .find(|(key, _)| key.ends_with(".voters"))
+        .context("voters")?;
+    let settings = Settings::new(other.path())?
+        .with("node.id", 3)
+        .with("process.roles", "broker")
+        .with("controller.listener.names", "CONTROLLER")
+        .with(key, voters);
+    Broker::start(settings.clone())?.stop()?;
+
+    let mut command = Command::new(ottla_binary()?);
+    command
+        .args("kafka-configs --alter --broker 3 --add-config log.retention.ms=7654321".split(' '));
+    command
+        .arg("--bootstrap-controller")
+        .args(voters.rsplit('@').next());
+    let output = process::run(&mut command, b"")?;
+    ensure!(output.status.success(), "{}", output.all());
+    let _broker = Broker::start(settings)?;
+    until_true("the broker has the value", || {
+        Ok(ottla(&cluster.bootstrap, "cluster config --broker 3")?
+            .all()
+            .contains("log.retention.ms"))
+    })
 }

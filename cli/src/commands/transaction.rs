@@ -172,9 +172,9 @@ fn abort_in_partition(cluster: &mut Cluster, at: &At, producer_id: i64) -> Outco
         let what = format!("producer {producer_id} has no open transaction in that partition");
         Fault::new("E1219", Exit::NotFound, what)
     })?;
-    let mut topic = api::write_txn_markers_request::WritableTxnMarkerTopic::default();
-    topic.name = topic_name(&at.0);
-    topic.partition_indexes = vec![at.1];
+    let topic = api::write_txn_markers_request::WritableTxnMarkerTopic::default()
+        .with_name(topic_name(&at.0))
+        .with_partition_indexes(vec![at.1]);
     let marker = api::write_txn_markers_request::WritableTxnMarker::default()
         .with_producer_id(open.producer_id)
         .with_producer_epoch(i16::try_from(open.producer_epoch).unwrap_or(i16::MAX))
