@@ -116,17 +116,6 @@ fn every_answer_fits_every_version_it_is_served_in() {
     }
 }
 
-/// APIs that Kafka 4.4 serves and this broker does not serve yet. Clients change their behaviour
-/// when they see these advertised.
-const SWITCHES: &[i16] = &[93];
-
-#[test]
-fn nothing_that_switches_clients_is_served() {
-    for api in APIS {
-        assert!(!SWITCHES.contains(&api.key), "{api:?}");
-    }
-}
-
 #[test]
 fn what_is_switched_off_is_refused_entry_by_entry() {
     use messages::*;

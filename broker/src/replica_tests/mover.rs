@@ -267,7 +267,7 @@ fn set_replicas(test: &TestBroker, replicas: &[i32], epoch: i32) {
 
 #[test]
 fn a_moved_follower_still_takes_the_records_of_earlier_epochs() {
-    let test = with_records(5);
+    let test = with_records(10);
     set_replicas(&test, &[2, 1], 3);
     assert_eq!(ask(&test, "/data1"), 0);
     run(&test);
@@ -275,9 +275,9 @@ fn a_moved_follower_still_takes_the_records_of_earlier_epochs() {
     let mut batch = BatchBuilder::new();
     batch.append(1, None, None, &[]);
     let mut batches = vec![batch.build().unwrap()];
-    batches[0].stamp(Offset(5), LeaderEpoch(0));
+    batches[0].stamp(Offset(10), LeaderEpoch(0));
     let offsets = LeaderOffsets {
-        high_watermark: Offset(6),
+        high_watermark: Offset(11),
         log_start_offset: Offset::ZERO,
         append_metadata: None,
         removals: None,
@@ -289,7 +289,7 @@ fn a_moved_follower_still_takes_the_records_of_earlier_epochs() {
     let position = follower.follow_from().unwrap();
     assert_eq!(
         (position.offset, position.last_epoch),
-        (Offset(6), LeaderEpoch(0))
+        (Offset(11), LeaderEpoch(0))
     );
 }
 

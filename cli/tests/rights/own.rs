@@ -388,7 +388,7 @@ fn a_streams_group_gets_only_the_internal_topics_that_its_member_may_create() {
     until(|| missing().1.is_some());
     let why = missing().1.unwrap();
     assert!(
-        why.contains("open-log cannot be created") && why.contains("CREATE"),
+        why.contains("Unauthorized to CREATE on topics open-log"),
         "{why}"
     );
     server.add_acl("reader", "allow create topic open-log");

@@ -840,12 +840,13 @@ fn features_move_within_their_range_and_their_epoch_only_grows() {
         };
         assert_eq!(update(version, level, SafeDowngrade), Err(refused));
     }
-    for name in ["magic", "eligible.leader.replicas.version"] {
-        let unknown = UpdateFeaturesError::UnknownFeature {
-            name: Arc::from(name),
-        };
-        assert_eq!(update(name, 1, Upgrade), Err(unknown));
-    }
+    let unknown = UpdateFeaturesError::UnknownFeature {
+        name: Arc::from("magic"),
+    };
+    assert_eq!(update("magic", 1, Upgrade), Err(unknown));
+    // This feature is always enabled, so the epoch stays.
+    let [first, second] = [(); 2].map(|()| update("eligible.leader.replicas.version", 1, Upgrade));
+    assert!(first.is_ok() && first == second);
 }
 
 #[test]

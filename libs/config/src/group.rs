@@ -324,32 +324,28 @@ mod tests {
             (
                 "consumer.session.timeout.ms",
                 "44999",
-                "greater than or equal to group.consumer.min",
+                "in the range 45000 to 60000",
             ),
             (
                 "consumer.session.timeout.ms",
                 "60001",
-                "less than or equal to group.consumer.max",
+                "in the range 45000 to 60000",
             ),
             (
                 "consumer.heartbeat.interval.ms",
                 "4999",
-                "greater than or equal to group.consumer",
+                "in the range 5000 to 15000",
             ),
             (
                 "consumer.assignment.interval.ms",
                 "15001",
-                "less than or equal to group.consumer",
+                "in the range 0 to 15000",
             ),
-            (
-                "share.delivery.count.limit",
-                "11",
-                "less than or equal to group.share.max",
-            ),
+            ("share.delivery.count.limit", "11", "in the range 2 to 10"),
             (
                 "streams.num.standby.replicas",
                 "3",
-                "less than or equal to group.streams.max",
+                "less than or equal to 2",
             ),
         ] {
             let told = refused(&[(key, value)]).expect(key);

@@ -94,14 +94,14 @@ fn what_may_not_be_changed_says_why() {
     );
     assert_eq!(
         message(Target::Topic, set("segment.bytes", "1")),
-        "invalid value for segment.bytes: 1 is below the minimum 1048576"
+        "Invalid value 1 for configuration segment.bytes: Value must be at least 1048576"
     );
     assert!(message(Target::Broker, set("num.partitions", "3")).contains("is read-only"));
     assert!(message(Target::BrokerDefault, set("listeners", "X://:1")).contains("one broker only"));
     let append = change("retention.ms", Operation::Append, Some("1"));
-    assert!(message(Target::Topic, append).contains("is not a list"));
+    assert!(message(Target::Topic, append).contains("is not LIST"));
     let null = change("retention.ms", Operation::Set, None);
-    assert!(message(Target::Topic, null).contains("needs a value"));
+    assert!(message(Target::Topic, null).contains("Null value"));
     assert!(
         message(Target::Group, set("consumer.sesion.timeout.ms", "1")).contains("did you mean")
     );

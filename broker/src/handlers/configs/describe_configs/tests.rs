@@ -60,6 +60,13 @@ fn told(row: &DescribeConfigsResourceResult) -> (Option<&str>, i8, Vec<(&str, i8
     (row.value.as_deref(), row.config_source, synonyms.collect())
 }
 
+fn listed_topic_keys() -> Vec<&'static str> {
+    let names = TOPIC_KEYS.iter().map(|key| key.name);
+    names
+        .filter(|name| !name.starts_with("internal."))
+        .collect()
+}
+
 #[test]
 fn a_topic_has_every_key_in_every_version() {
     let broker = TestBroker::new();
@@ -75,10 +82,7 @@ fn a_topic_has_every_key_in_every_version() {
             (0, 2, "a")
         );
         let keys: Vec<&str> = result.configs.iter().map(|config| &*config.name).collect();
-        assert_eq!(
-            keys,
-            TOPIC_KEYS.iter().map(|key| key.name).collect::<Vec<_>>()
-        );
+        assert_eq!(keys, listed_topic_keys());
         let retention = row(&result, "retention.ms");
         assert_eq!(
             (retention.value.as_deref(), retention.config_source),
@@ -110,8 +114,8 @@ fn keys_synonyms_and_documentation_come_as_asked() {
         names(Some(&["segment.bytes", "no.such.key"])),
         ["segment.bytes"]
     );
-    assert_eq!(names(Some(&[])).len(), TOPIC_KEYS.len());
-    assert_eq!(names(None).len(), TOPIC_KEYS.len());
+    assert_eq!(names(Some(&[])).len(), listed_topic_keys().len());
+    assert_eq!(names(None).len(), listed_topic_keys().len());
 
     let request =
         DescribeConfigsRequest::default().with_resources(vec![resource(TOPIC, "a", None)]);
@@ -197,11 +201,15 @@ fn a_group_has_its_keys_whether_or_not_it_exists() {
     let broker = TestBroker::new();
     broker.set_config(GROUP, "g", "consumer.session.timeout.ms", "50000");
     let result = ask(&broker, 4, GROUP, "g", None);
-    // Ottla's own group keys are listed only when they are set.
-    let kafkas = GROUP_KEYS
-        .iter()
-        .filter(|it| !it.name.starts_with("ottla."));
-    assert_eq!(result.configs.len(), kafkas.count());
+    // Ottla's own group keys and Kafka's internal ones are listed only when they are set.
+    let listed = GROUP_KEYS.iter().filter(|it| !it.listed_when_set);
+    assert_eq!(result.configs.len(), listed.count());
+    assert!(
+        !result
+            .configs
+            .iter()
+            .any(|it| it.name.starts_with("ottla."))
+    );
     let row_ = row(&result, "consumer.session.timeout.ms");
     assert_eq!(
         (row_.value.as_deref(), row_.config_source),
