@@ -28,6 +28,7 @@ use crate::live_config::LiveConfig;
 use crate::log_dirs::{LogDir, NoSpace};
 use crate::log_starts::{self, LogStarts};
 use crate::partition::{Partition, PartitionError};
+use crate::strays::{Strays, has_quarantine};
 use crate::task::{Executor, Notifier, Task};
 
 /// The number of bytes copied per step.
@@ -122,6 +123,7 @@ pub struct MoverTask {
     pub(crate) cleaner: Arc<Cleaner>,
     pub(crate) flush: Arc<FlushQueue>,
     pub(crate) log_starts: Arc<LogStarts>,
+    pub(crate) strays: Arc<Strays>,
     pub(crate) live_config: Arc<LiveConfig>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) rng: Arc<Mutex<StdRng>>,
@@ -346,7 +348,12 @@ impl Move<'_> {
         let io = |what| move |source| MoveError::Io { what, source };
         let from = self.partition.log_dir();
         let dir = layout::partition_dir(&self.name);
-        let old = layout::deleted_dir(&self.name, self.unique());
+        // The copy lacks what a repair has quarantined, and only an operator removes that.
+        let is_kept = has_quarantine(&*from.disk, &dir);
+        let old = match is_kept {
+            true => layout::stray_dir(&dir, self.unique()),
+            false => layout::deleted_dir(&self.name, self.unique()),
+        };
         let had_files = from
             .disk
             .exists(&dir)
@@ -363,7 +370,9 @@ impl Move<'_> {
         if let Err(source) = swapped {
             return Err(self.undo(to, folder, &from, had_files.then_some(&old), source));
         }
-        if had_files {
+        if is_kept {
+            self.task.strays.found(&from, &old);
+        } else if had_files {
             self.task.flush.remove_dir(&from.disk, old);
         }
         Ok(())

@@ -210,6 +210,9 @@ fn reason_to_keep(
     let Some(index) = index.and_then(|(_, digits)| digits.parse().ok()) else {
         return Some("it is an unfinished copy from another log directory");
     };
+    if has_quarantine(disk, folder) {
+        return Some("it has a quarantine folder");
+    }
     let me = BrokerId(config.node_id);
     let assigned = topic.partition(index);
     if assigned.is_some_and(|partition| partition.replicas.contains(&me)) {
@@ -218,9 +221,6 @@ fn reason_to_keep(
     let Some(removed_at) = image.removals.removed_at(topic_id, index, me) else {
         return Some("no move away from this broker is recorded");
     };
-    if has_quarantine(disk, folder) {
-        return Some("it has a quarantine folder");
-    }
     let election = image.topics.last_unsafe_election(topic_id, index);
     match last_leader_epoch(disk, folder) {
         Some(last) if predates(last, election) => {

@@ -104,7 +104,7 @@ impl ReplicaManager {
 
     pub fn mover_task(&self) -> MoverTask {
         with_parts!(self => MoverTask {
-            mover, cleaner, flush, log_starts, live_config, clock, rng
+            mover, cleaner, flush, log_starts, strays, live_config, clock, rng
         })
     }
 

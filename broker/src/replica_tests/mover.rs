@@ -162,6 +162,28 @@ fn a_moved_partition_has_everything_and_its_old_folder_is_gone() {
 }
 
 #[test]
+fn a_move_keeps_what_a_repair_has_quarantined() {
+    let test = with_records(10);
+    test.disks[0].create_dir("t-0/quarantine").unwrap();
+    assert_eq!(ask(&test, "/data1"), 0);
+    run(&test);
+    assert!(told(&test)[0].is_empty());
+    let again = TestBroker::recovered(&test.disks, test.image());
+    settle(&again);
+    assert_eq!(values(&again).len(), 10);
+    let left = test.disks[0].list("").unwrap();
+    let stray = left
+        .iter()
+        .find(|one| one.name.ends_with("-stray"))
+        .unwrap();
+    assert!(
+        test.disks[0]
+            .exists(&format!("{}/quarantine", stray.name))
+            .unwrap()
+    );
+}
+
+#[test]
 fn a_move_that_finds_no_descriptor_is_tried_again() {
     for operation in [Operation::Create, Operation::Sync] {
         for skip in 0..4 {

@@ -268,6 +268,15 @@ impl World {
         }
     }
 
+    /// Gives each machine a second log directory, if the plan has one.
+    fn add_second_disks(&mut self) {
+        if self.plan.operator_plan.has_two_dirs {
+            for machine in &mut self.machines {
+                machine.second_disk = Some(MemoryDisk::with_seed(self.rng.random()));
+            }
+        }
+    }
+
     fn simulate(&mut self, seed: u64) -> Result<(), Violation> {
         self.plan.operator_plan = OperatorPlan::of(&mut self.rng);
         if self.defect == Some(Defect::ReassignmentsIgnoreMinIsr) {
@@ -277,13 +286,7 @@ impl World {
         if self.plan.is_class_memory {
             self.plan.operator_plan.losses = 0;
         }
-        for machine in self
-            .machines
-            .iter_mut()
-            .filter(|_| self.plan.operator_plan.has_two_dirs)
-        {
-            machine.second_disk = Some(MemoryDisk::with_seed(self.rng.random()));
-        }
+        self.add_second_disks();
         let stays_at_level_0 = self.defect.is_some_and(Defect::is_rule_of_earlier_levels);
         // With two old nodes the cluster starts at feature level 0, whichever node bootstraps it.
         for machine in self.machines.iter_mut().take(2) {

@@ -283,7 +283,12 @@ fn operations_under_faults_lose_nothing_and_the_balancer_comes_to_rest() {
         }
     });
     let counts = counts.into_inner().unwrap();
-    for what in ["decommissions", "cancelled decommissions", "removed voters"] {
+    for what in [
+        "decommissions",
+        "cancelled decommissions",
+        "removed voters",
+        "moves between log directories",
+    ] {
         assert!(counts.get(what) > Some(&0), "no {what}: {counts:?}");
     }
 }

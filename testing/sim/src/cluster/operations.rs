@@ -1,6 +1,6 @@
 //! Simulates the operations that change a cluster, under the faults of [`super`]: changes of
-//! voters, drains, cordons, decommissions, throttles, continuous balancing, and deletions that are
-//! undone.
+//! voters, drains, cordons, decommissions, throttles, continuous balancing, moves between log
+//! directories, and deletions that are undone.
 //!
 //! The checks of the cluster simulation apply throughout. When the faults end, every decommission
 //! must finish and the balancer must come to rest. Then the quorum is recovered on a node that has
@@ -15,6 +15,8 @@ use ottla_controller::command::{ConfigAlteration, ConfigChange, ConfigOp, NodeCh
 use ottla_controller::record::{ConfigResource, NodeState};
 use ottla_controller::{Command, MetadataImage};
 use ottla_protocol::types::BrokerId;
+use ottla_replica::log_dirs::LogDir;
+use ottla_replica::partition::Partition;
 use ottla_storage::disk::memory::Crash;
 use rand::Rng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
@@ -27,6 +29,8 @@ use crate::model::Violation;
 const BROKERS: i32 = 5;
 /// An operation starts once in this many steps on average.
 const OPERATION_EVERY: u32 = 250;
+/// A broker with two log directories is asked to move a replica once in this many steps on average.
+const LOG_DIR_MOVE_EVERY: u32 = 100;
 /// The balancer is at rest if it has started no move for this long.
 const REST: Duration = Duration::from_secs(12);
 
@@ -41,7 +45,9 @@ struct Operations {
 pub fn run(seed: u64) -> Result<Counts, Failure> {
     let mut world = World::with_plan(seed, None, |plan| {
         *plan = plan.clone().for_operations(BROKERS);
+        plan.operator_plan.has_two_dirs = seed % 2 == 1;
     });
+    world.add_second_disks();
     let mut removable: Vec<_> = (1..=BROKERS).map(BrokerId).collect();
     removable.shuffle(&mut world.rng);
     removable.truncate(2);
@@ -68,7 +74,11 @@ impl Operations {
             if self.world.occurs(OPERATION_EVERY) {
                 self.operate();
             }
+            let moving = self.move_between_log_dirs();
             self.world.step()?;
+            if moving.is_some_and(|(replica, to)| Arc::ptr_eq(&replica.log_dir(), &to)) {
+                self.count("moves between log directories", 1);
+            }
         }
         self.world.heal_faults();
         self.finish_operations()?;
@@ -144,6 +154,32 @@ impl Operations {
             13 | 14 => self.undelete_topics(),
             _ => self.throttle(any, is_on.then_some("3000")),
         }
+    }
+
+    /// Sometimes asks a broker to move a replica, and returns that replica and its destination.
+    fn move_between_log_dirs(&mut self) -> Option<(Arc<Partition>, Arc<LogDir>)> {
+        let world = &mut self.world;
+        if !world.plan.operator_plan.has_two_dirs || !world.occurs(LOG_DIR_MOVE_EVERY) {
+            return None;
+        }
+        let at = world.victim();
+        let replicas = &world.machines[at].broker()?.replicas;
+        let mut all = replicas.partitions.all();
+        all.sort_by_key(|replica| (Arc::clone(&replica.topic), replica.index));
+        let replica = Arc::clone(all.choose(&mut world.rng)?);
+        let to = replicas
+            .log_dirs
+            .online()
+            .find(|dir| dir.path != replica.log_dir().path);
+        let to = Arc::clone(to?);
+        replicas.mover.ask(&replica, &to).ok()?;
+        world.note(format!(
+            "broker {} moves {} to {}",
+            at + 1,
+            replica.topic,
+            to.path
+        ));
+        Some((replica, to))
     }
 
     fn delete_topic(&mut self) {

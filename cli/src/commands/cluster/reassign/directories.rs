@@ -16,6 +16,7 @@ use ottla_protocol::types::BrokerId;
 
 use crate::commands::cluster::partitions_file::Entry;
 use crate::fault::{Exit, Fault, Outcome};
+use crate::output::notice;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
@@ -56,7 +57,9 @@ impl<'a> Moves<'a> {
         for ((broker, path), entries) in &self.0 {
             let mut was_absent = false;
             loop {
-                let directory = describe(cluster, *broker, Path::new(path))?;
+                let directory = describe(cluster, *broker, Path::new(path)).inspect_err(|_| {
+                    notice!("the moves are not cancelled; the same command awaits them again");
+                })?;
                 let logs = BTreeSet::from_iter(directory.topics.iter().flat_map(|topic| {
                     let partitions = topic.partitions.iter();
                     partitions.map(|it| (topic.name.as_str(), it.partition_index, it.is_future_key))
