@@ -33,6 +33,8 @@ use crate::share::sessions::{FINAL_EPOCH, MemberKey, OPENING_EPOCH, PartitionId,
 
 /// The upper limit on a request's `max_wait_ms`.
 const MAX_WAIT_MS_MAX: i32 = 10 * 60 * 1000;
+/// How long a refusal for the limit on sessions is delayed at most. A session may end at any time.
+const REFUSAL_DELAY_MS_MAX: i32 = 500;
 /// The limit on the records of one response, which are copied into memory.
 const RESPONSE_BYTES_MAX: u32 = 8 << 20;
 /// The most partitions that a session keeps although they cannot be fetched from this broker.
@@ -53,8 +55,9 @@ pub fn handle(
     let failed = |error: ErrorCode| ShareFetchResponse::default().with_error_code(error.0);
     let (member, session) = match find_session(ctx, &request, has_acknowledgements) {
         Ok(found) => found,
-        // The client tries again at once, so the response waits as a fetch would.
+        // The client tries again at once, so the response is delayed.
         Err(error @ ErrorCode::SHARE_SESSION_LIMIT_REACHED) => {
+            let deadline = deadline.min(deadline_after_ms(ctx.now, REFUSAL_DELAY_MS_MAX));
             return Reply::when(waiter, deadline, move |is_late| {
                 is_late.then(|| failed(error))
             });
