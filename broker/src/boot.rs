@@ -120,17 +120,20 @@ pub fn wanted(config: &Config) -> Wanted {
 pub fn quorum_settings(config: &Config, directory: Option<DirectoryId>) -> QuorumSettings {
     let replication = &config.replication;
     let address = replication.controller_address.as_ref();
+    let admin_addresses = replication.admin_addresses.iter();
+    let announced = |address: &ottla_config::Address| ControllerAddress {
+        host: Arc::from(address.host.as_str()),
+        port: address.port,
+    };
     // As in Kafka, the voters of a static quorum show no directory id.
     let is_static_voter = replication.is_controller && !replication.voters.is_empty();
     QuorumSettings {
         directory_id: directory.filter(|_| !is_static_voter).map(|id| id.0),
         listed_voters: replication.voters.iter().map(|voter| voter.id).collect(),
-        address: address
-            .filter(|_| replication.is_controller)
-            .map(|address| ControllerAddress {
-                host: Arc::from(address.host.as_str()),
-                port: address.port,
-            }),
+        address: address.filter(|_| replication.is_controller).map(announced),
+        admin_addresses: admin_addresses
+            .map(|(name, address)| (Arc::clone(&name.0), announced(address)))
+            .collect(),
     }
 }
 

@@ -81,6 +81,8 @@ pub struct Broker {
     pub copies: Board,
     /// Why the balancer cannot continue, if it runs on this broker.
     pub balancer_obstacles: Arc<Mutex<Vec<String>>>,
+    /// The further controller listeners that were not opened, each with the reason.
+    pub closed_listeners: Mutex<Vec<String>>,
     pub clients: Clients,
     pub(crate) quota_buckets: Mutex<Buckets>,
     pub logins: Logins,
@@ -309,6 +311,7 @@ impl Broker {
             tier,
             copies,
             balancer_obstacles: Arc::default(),
+            closed_listeners: Mutex::default(),
             coordinators,
             inter_broker,
             clients: Clients::new(config.memory.bytes_for(Budget::CACHE)),

@@ -10,6 +10,7 @@ use ottla_compat_tests::cluster::Cluster;
 use ottla_compat_tests::rust_client::{self as client, Producer};
 use ottla_compat_tests::upgrade::{ottla, ottla_ok};
 use ottla_testkit::broker::{Broker, Settings, ottla_binary};
+use ottla_testkit::ports::free_port;
 use ottla_testkit::process;
 use ottla_testkit::wait::until_true;
 
@@ -158,4 +159,48 @@ fn a_controller_changes_the_configuration_of_a_stopped_broker() -> Result<()> {
             .all()
             .contains("log.retention.ms"))
     })
+}
+
+#[test]
+fn a_further_controller_listener_serves_tools_on_every_node() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::planned(folder.path(), 2)?;
+    let ports = [free_port()?, free_port()?];
+    for (number, port) in (1..).zip(ports) {
+        let settings = cluster.settings_mut(number);
+        let mut properties = settings.properties.iter();
+        let (_, listeners) = properties
+            .find(|(key, _)| key == "listeners")
+            .context("listeners")?;
+        *settings = settings
+            .clone()
+            .with("listeners", format!("ADMIN://127.0.0.1:{port},{listeners}"))
+            .with("controller.listener.names", "CONTROLLER,ADMIN");
+        cluster.begin(number)?;
+    }
+    cluster.wait_until_ready()?;
+    for port in ports {
+        let value = format!("{port}000");
+        let arguments = format!(
+            "kafka-configs --bootstrap-controller 127.0.0.1:{port} --alter --broker 1 \
+             --add-config log.retention.bytes={value}"
+        );
+        let output = process::run(
+            Command::new(ottla_binary()?).args(arguments.split(' ')),
+            b"",
+        )?;
+        ensure!(output.status.success(), "{}", output.all());
+        until_true(
+            "the broker has the value, and this listener leads to it",
+            || {
+                let mut command = Command::new(ottla_binary()?);
+                command.args(
+                    "kafka-configs --describe --all --broker 1 --bootstrap-controller".split(' '),
+                );
+                let output = process::run(command.arg(format!("127.0.0.1:{port}")), b"")?;
+                Ok(output.stdout.contains(&value))
+            },
+        )?;
+    }
+    Ok(())
 }

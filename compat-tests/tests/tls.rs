@@ -211,6 +211,7 @@ fn new_stores_count_without_a_restart_unless_they_are_bad() -> Result<()> {
     let before = expiry()?;
     keys.ok("truncate -s 100 broker.p12")?;
     eventually(|| failed("1"))?;
+    keys.fails("ottla cluster health", "tls_reload_failed")?;
     keys.ok("ottla topic list
              cat forged.pem >> ca.crt
              sed 's/$/\r/' localhost.pem | iconv -t UTF-16 > broker.p12")?;
@@ -223,6 +224,32 @@ fn new_stores_count_without_a_restart_unless_they_are_bad() -> Result<()> {
         broker.settings().port
     ))?;
     Ok(())
+}
+
+#[test]
+fn a_bad_key_store_does_not_keep_a_client_trusted() -> Result<()> {
+    require!(JAVA, KCAT, OPENSSL);
+    let keys = Keys::new()?;
+    keys.ok("cat ca.crt forged.pem > wide.crt")?;
+    let settings = keys.with(Settings::new(keys.0.path())?, SERVER);
+    let listener = format!("SSL://127.0.0.1:{}", settings.port);
+    let settings = settings.with("listeners", listener).with("node.id", 7);
+    let settings = keys.with(settings, "ssl.truststore.location=@/wide.crt");
+    let broker = Broker::start(settings.clone())?;
+    keys.choose(broker.bootstrap(), "java")?;
+    let distrusted = "ottla topic list -X ssl.keystore.location=forged.pem";
+    keys.ok(distrusted)?;
+    let prefix = "listener.name.ssl.ssl";
+    keys.ok(&format!(
+        "ottla kafka-configs --bootstrap-server {} --command-config java --alter --broker 7 \
+         --add-config {prefix}.truststore.location=$PWD/ca.crt,{prefix}.keystore.location=missing",
+        broker.bootstrap()
+    ))?;
+    eventually(|| keys.fails(distrusted, "certificate"))?;
+    broker.stop()?;
+    let _broker = Broker::start(settings)?;
+    keys.fails(distrusted, "certificate")?;
+    keys.fails("ottla cluster health", "tls_reload_failed")
 }
 
 /// Up to OpenSSL 3.1, certificates without extensions are X.509 version 1.

@@ -389,6 +389,9 @@ impl Controller {
                 log_end_offset,
                 silent_ms: None,
                 directory_id: settings.and_then(|settings| settings.directory_id),
+                admin_addresses: settings
+                    .map(|settings| settings.admin_addresses.clone())
+                    .unwrap_or_default(),
             })
         };
         let members = raft.store().members();

@@ -78,6 +78,19 @@ kinds! {
         | "controller.quorum.voters disagrees with the quorum about nodes {ids}"
         "correct the key before this node's next start, or change the quorum with `ottla cluster \
          voter`";
+    LISTENERS_NOT_APPLIED "listeners_not_applied" Remark
+        "A listener was changed at run time, but the broker uses the setting in its file"
+        "change the file and restart the broker, and remove the named key from its dynamic \
+         configuration";
+    LISTENERS_CLOSED "listeners_closed" Remark
+        "A further controller listener is closed"
+        | "{count} further controller listeners are closed"
+        "remove the named cause, and restart the node";
+    TLS_RELOAD_FAILED "tls_reload_failed" Degraded
+        "A listener cannot load its changed key store or trust store, and uses the old one"
+        | "{count} listeners cannot load their changed key store or trust store, and use the old \
+           one"
+        "the broker's log names the error; correct the files or the ssl. keys before a restart";
     BROKERS_DRAINED "brokers_drained" Remark
         "Broker {ids} is drained" | "Brokers {ids} are drained"
         "run `ottla cluster undrain` when the maintenance is over";
@@ -179,8 +192,9 @@ kinds! {
     STRAY_FOLDERS "stray_folders" Remark
         "A folder takes up space but belongs to no replica of this broker"
         | "{count} folders take up space but belong to no replica of this broker"
-        "`ottla cluster logdirs --strays` lists them, and --remove-strays removes them. If the \
-         cluster has lost metadata, they may be the last copy of their records";
+        "`ottla cluster logdirs --strays` says why they were kept, and --remove-strays removes \
+         them. After a forced election, a repair or a loss of metadata, they may be the last copy \
+         of their records";
 }
 
 kinds! {

@@ -298,6 +298,8 @@ impl Starting {
         let shutdown = watch::Sender::new(false);
         let descriptors = Descriptors::of_process(&config, directories.budget.as_ref());
 
+        // No client may be checked against a trust store that the metadata has replaced.
+        broker.certificates.reload(&broker.replicas.live_config);
         let accepting = listen(&runtime, &broker, bound, handovers, &shutdown, descriptors);
         recover(&broker, recovery, &readiness);
         event_queue.publisher.release();
@@ -455,7 +457,8 @@ fn listen(
         let admission = Arc::clone(&admission);
         runtime.spawn(net::accept(broker, bound, admission, shutdown.subscribe()))
     };
-    let mut accepting: Vec<_> = bound.into_iter().map(accept).collect();
+    let bound = bound.into_iter().chain(bind_admin_listeners(broker));
+    let mut accepting: Vec<_> = bound.map(accept).collect();
     if let Some(listener) = broker.config.controller_listeners.first() {
         let name = listener.name.clone();
         let accept = net::accept_handovers(
@@ -468,6 +471,41 @@ fn listen(
         accepting.push(runtime.spawn(accept));
     }
     accepting
+}
+
+/// Binds the controller listeners after the first. The node runs without one that cannot be opened.
+fn bind_admin_listeners(broker: &Broker) -> Vec<Bound> {
+    let config = &broker.config;
+    if !config.replication.is_controller || !config.is_clustered() {
+        return Vec::new();
+    }
+    let bind = |listener: &Listener| {
+        if !config
+            .replication
+            .admin_addresses
+            .contains_key(&listener.name)
+        {
+            return Err("it has no authentication".to_owned());
+        }
+        if listener.protocol.has_tls() && broker.certificates.server(&listener.name).is_none() {
+            return Err("its key store or trust store cannot be loaded".to_owned());
+        }
+        net::bind(listener, config).map_err(|error| error.to_string())
+    };
+    let mut bound = Vec::new();
+    for listener in config.controller_listeners.iter().skip(1) {
+        match bind(listener) {
+            Ok(one) => bound.push(one),
+            Err(why) => {
+                tracing::warn!(%listener, "a controller listener stays closed: {why}");
+                broker
+                    .closed_listeners
+                    .lock()
+                    .push(format!("{listener}: {why}"));
+            }
+        }
+    }
+    bound
 }
 
 /// Returns the port to advertise. Port 0 is replaced by the bound port.

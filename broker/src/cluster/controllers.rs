@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use ottla_config::{Address, Config};
-use ottla_controller::MetadataImage;
+use ottla_config::{Address, Config, ListenerName};
+use ottla_controller::{MetadataImage, QuorumState};
 use ottla_protocol::types::BrokerId;
 
 /// Returns the controller listener of each node that has one. The metadata lacks the addresses in a
@@ -30,4 +30,30 @@ pub(crate) fn addresses(config: &Config, image: &MetadataImage) -> BTreeMap<Brok
         .chain(own.map(|own| (BrokerId(config.node_id), own)));
     all.filter(|(id, _)| image.nodes.of(*id).decommissioned_dirs.is_none())
         .collect()
+}
+
+/// Returns the nodes' addresses for one of this node's further controller listeners, as they have
+/// announced them to the quorum leader. Returns `None` for any other listener.
+pub(crate) fn admin_addresses(
+    config: &Config,
+    quorum: &QuorumState,
+    listener: &ListenerName,
+) -> Option<BTreeMap<BrokerId, Address>> {
+    let own = config.replication.admin_addresses.get(listener)?;
+    let nodes = quorum.voters.iter().chain(&quorum.observers);
+    let announced = nodes.filter_map(|node| {
+        let address = node.admin_addresses.get(listener.as_str())?;
+        Some((
+            node.id,
+            Address {
+                host: address.host.to_string(),
+                port: address.port,
+            },
+        ))
+    });
+    Some(
+        announced
+            .chain([(BrokerId(config.node_id), own.clone())])
+            .collect(),
+    )
 }

@@ -69,6 +69,7 @@ impl ControllerHandle for InlineController {
     fn quorum(&self) -> QuorumState {
         let voter = |id, end: Option<i64>| ReplicaState {
             directory_id: None,
+            admin_addresses: Default::default(),
             id: BrokerId(id),
             log_end_offset: end.map(Offset),
             silent_ms: end.map(|_| 0),

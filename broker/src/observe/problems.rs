@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use ottla_controller::image::PartitionImage;
 use ottla_controller::raft::ReplicaState;
-use ottla_controller::record::NodeState;
+use ottla_controller::record::{ConfigResource, NodeState};
 use ottla_controller::{MetadataImage, QuorumState};
 use ottla_protocol::health::{self, Kind, Problem};
 use ottla_protocol::schema_id::SCHEMAS_TOPIC;
@@ -37,6 +37,14 @@ pub fn problems(broker: &Broker) -> Vec<Problem> {
     own.extend(super::copies::problems(broker, &image, now));
     own.extend(super::holds::unserved(broker, &image));
     own.extend(voters_differ(broker, &quorum));
+    own.extend(listeners_not_applied(broker, &image));
+    own.extend(health::LISTENERS_CLOSED.of(broker.closed_listeners.lock().iter().cloned()));
+    let stale = broker
+        .certificates
+        .samples()
+        .into_iter()
+        .filter(|one| one.is_stale);
+    own.extend(health::TLS_RELOAD_FAILED.of(stale.map(|one| one.listener.to_string())));
     own.extend(starved_moves(broker, &image, now));
     own.extend(health::MOVES_STALLED.of(broker.replicas.following.moves.stalled(now)));
     own.extend(health::BALANCER_STALLED.of(broker.balancer_obstacles.lock().iter().cloned()));
@@ -109,6 +117,19 @@ fn voters_differ(broker: &Broker, quorum: &QuorumState) -> Option<Problem> {
         };
         format!("{id}: {what}")
     }))
+}
+
+/// Reports the dynamic values with which Kafka would open or close a listener.
+fn listeners_not_applied(broker: &Broker, image: &MetadataImage) -> Option<Problem> {
+    let dynamic = image.configs.of(&ConfigResource::Broker(broker.node_id));
+    let keys = ["listeners", "listener.security.protocol.map"].into_iter();
+    let changed = keys.filter(|key| {
+        let in_file = broker.config.static_values.text(key);
+        dynamic
+            .get(*key)
+            .is_some_and(|value| Some(&**value) != in_file)
+    });
+    health::LISTENERS_NOT_APPLIED.of(changed.map(str::to_owned))
 }
 
 fn starved_moves(broker: &Broker, image: &MetadataImage, now: Instant) -> Option<Problem> {

@@ -1,6 +1,6 @@
-//! The current TLS keys and certificates of each listener. They are replaced as a whole when their
-//! files or settings change and the new material is valid. Existing connections keep the ones they
-//! started with.
+//! The current TLS keys and certificates of each listener. They are replaced when their files or
+//! settings change and the new material is valid. Existing connections keep the ones they started
+//! with.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -33,6 +33,7 @@ struct ListenerCertificates {
 }
 
 struct TlsConfigs {
+    material: Material,
     server: Option<Arc<Server>>,
     client: Option<Arc<ClientConfig>>,
 }
@@ -40,6 +41,7 @@ struct TlsConfigs {
 impl TlsConfigs {
     fn new(material: &Material, uses: Uses) -> Result<TlsConfigs, TlsError> {
         Ok(TlsConfigs {
+            material: material.clone(),
             server: uses
                 .accepts
                 .then(|| material.server())
@@ -77,7 +79,7 @@ fn uses(config: &Config, name: &ListenerName) -> Uses {
             connects: false,
         },
         place => Uses {
-            accepts: place == Some(0),
+            accepts: place == Some(0) || replication.admin_addresses.contains_key(name),
             connects: reached,
         },
     }
@@ -91,11 +93,16 @@ impl Certificates {
             if !uses.accepts && !uses.connects {
                 continue;
             }
-            let failed = |error| (name.clone(), error);
-            let material = ottla_config::tls::read(settings).map_err(failed)?;
-            let configs = ArcSwap::from_pointee(TlsConfigs::new(&material, uses).map_err(failed)?);
-            let last = Mutex::new((Ok(material), true));
-            listeners.insert(name.clone(), ListenerCertificates { configs, last });
+            match ListenerCertificates::load(settings, uses) {
+                Ok(loaded) => {
+                    listeners.insert(name.clone(), loaded);
+                }
+                // Earlier releases start without reading the stores of such a listener.
+                Err(error) if config.replication.admin_addresses.contains_key(name) => {
+                    tracing::warn!(listener = %name, %error, "could not load the TLS certificates");
+                }
+                Err(error) => return Err((name.clone(), error)),
+            }
         }
         let refused = LogRateLimiter::default();
         Ok(Certificates {
@@ -112,7 +119,13 @@ impl Certificates {
         let config = &config.get();
         for (name, settings) in &config.tls.listeners {
             if let Some(listener) = self.listeners.get(name) {
-                listener.reload(name, settings, uses(config, name));
+                let uses = uses(config, name);
+                listener.reload(name, settings, uses);
+                let is_valid = listener.last.lock().1;
+                if !is_valid {
+                    // The first error has been logged already.
+                    let _ = listener.reload_trust_store(name, settings, uses);
+                }
             }
         }
     }
@@ -165,6 +178,31 @@ impl Certificates {
 }
 
 impl ListenerCertificates {
+    fn load(settings: &Settings, uses: Uses) -> Result<ListenerCertificates, TlsError> {
+        let material = ottla_config::tls::read(settings)?;
+        let configs = ArcSwap::from_pointee(TlsConfigs::new(&material, uses)?);
+        let last = Mutex::new((Ok(material), true));
+        Ok(ListenerCertificates { configs, last })
+    }
+
+    /// Applies the trust store alone, so that a bad key store does not keep a client trusted.
+    fn reload_trust_store(
+        &self,
+        listener: &ListenerName,
+        settings: &Settings,
+        uses: Uses,
+    ) -> Result<(), TlsError> {
+        let store = ottla_config::tls::read(&settings.trust_store())?;
+        let in_use = self.configs.load_full();
+        let material = in_use.material.clone().with_trust_store(store);
+        if material != in_use.material {
+            self.configs
+                .store(Arc::new(TlsConfigs::new(&material, uses)?));
+            tracing::info!(%listener, "reloaded the trust store, and kept the old key store");
+        }
+        Ok(())
+    }
+
     fn reload(&self, listener: &ListenerName, settings: &Settings, uses: Uses) {
         let read = ottla_config::tls::read(settings);
         if self.last.lock().0 == read {

@@ -1,6 +1,7 @@
 //! The controller's inputs and outputs other than commands: options, events, and the quorum state
 //! shown to operators.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +25,9 @@ pub struct QuorumSettings {
     /// The id of the node's metadata directory. It is only shown to tools.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub directory_id: Option<Uuid>,
+    /// The node's further controller listeners, by name. Only tools connect to them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub admin_addresses: BTreeMap<Arc<str>, ControllerAddress>,
 }
 
 #[derive(Clone, Debug)]
@@ -125,4 +129,6 @@ pub struct ReplicaState {
     pub silent_ms: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub directory_id: Option<Uuid>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub admin_addresses: BTreeMap<Arc<str>, ControllerAddress>,
 }

@@ -4,6 +4,8 @@
 //!
 //! All errors are reported at once, each with its key and the place where it was set.
 
+mod controller_listeners;
+
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
@@ -509,7 +511,7 @@ impl Builder<'_> {
         if let Err(error) = check_ports(&bound) {
             self.refuse(source, error);
         }
-        let (controller, clients): (Vec<_>, Vec<_>) = bound
+        let (mut controller, clients): (Vec<_>, Vec<_>) = bound
             .into_iter()
             .partition(|listener| controller_names.contains(&listener.name));
         match clients.first() {
@@ -530,6 +532,8 @@ impl Builder<'_> {
             }
         }
         let advertised = advertised.unwrap_or_default();
+        controller
+            .sort_by_key(|listener| !controller_listeners::is_quorum_port(config, listener.port));
         config.controller_listeners = controller;
         config.listeners = clients;
         config.replication.controller_address = self.controller_address(config, &advertised);
@@ -540,6 +544,7 @@ impl Builder<'_> {
         }
         self.resolve_peers(config);
         self.security_between_nodes(config);
+        self.admin_listeners(config, &advertised);
     }
 
     /// Validates the security settings between nodes. For compatibility with the first release, a
@@ -586,47 +591,6 @@ impl Builder<'_> {
         config.replication.controller_listener = None;
         let why = "no other node can join this broker until its inter-broker listener is secured";
         self.warn(key, why);
-    }
-
-    /// Returns the address of this node's controller listener for other nodes: its own entry in
-    /// `controller.quorum.voters`, or else the advertised or the bound address of that listener. A
-    /// wildcard host is replaced by the host that clients use.
-    fn controller_address(&self, config: &Config, advertised: &[Listener]) -> Option<Address> {
-        let bound = config.controller_listeners.first()?;
-        let mut voters = config.replication.voters.iter();
-        if let Some(own) = voters.find(|voter| voter.id.0 == config.node_id) {
-            return Some(Address {
-                host: own.host.clone(),
-                port: own.port,
-            });
-        }
-        let own = advertised
-            .iter()
-            .find(|one| one.name == bound.name)
-            .unwrap_or(bound);
-        let mut candidates = [own].into_iter().chain(&config.advertised_listeners);
-        let named = candidates.find(|one| !one.host.is_empty() && !one.is_wildcard());
-        Some(Address {
-            host: named
-                .map_or(&self.build_options.hostname, |one| &one.host)
-                .clone(),
-            port: own.port,
-        })
-    }
-
-    /// Returns the listener for connecting to controllers: this node's own controller listener, or
-    /// else the first of `controller.listener.names`.
-    fn to_controllers(
-        &self,
-        config: &Config,
-        protocols: &ProtocolMap,
-    ) -> Option<(ListenerName, SecurityProtocol)> {
-        if let Some(own) = config.controller_listeners.first() {
-            return Some((own.name.clone(), own.protocol));
-        }
-        let names = split_list(&self.text("controller.listener.names")?);
-        let (name, protocol) = protocols.get_key_value(&ListenerName::new(names.first()?))?;
-        Some((name.clone(), *protocol))
     }
 
     /// Resolves and validates the TLS settings. All listeners, including the HTTP ones, must

@@ -162,6 +162,9 @@ pub struct Replication {
     pub lag_time_max_ms: u64,
     /// The address at which other nodes reach this node's controller listener.
     pub controller_address: Option<Address>,
+    /// The controller listeners after the first that may be opened, with their advertised
+    /// addresses. They serve only Kafka's administrative requests.
+    pub admin_addresses: BTreeMap<ListenerName, Address>,
     /// Whether consumers are sent to a replica in their rack (KIP-392).
     pub is_rack_aware: bool,
     /// Kafka's replication throttles in bytes per second, if they are set.

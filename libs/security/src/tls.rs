@@ -44,7 +44,7 @@ impl TlsError {
 
 /// TLS settings together with the contents of their files. As long as it compares equal, nothing
 /// needs to be reloaded.
-#[derive(PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Material {
     settings: Settings,
     files: BTreeMap<&'static str, Vec<u8>>,

@@ -67,9 +67,6 @@ impl QuorumDiscovery {
         }
         let incarnation = uuid::Builder::from_random_bytes(rng.random()).into_uuid();
         let network = Network::new(authenticator, incarnation);
-        for listener in config.controller_listeners.iter().skip(1) {
-            tracing::warn!(%listener, "only the first controller listener is opened");
-        }
         let listener = match config.controller_listeners.first() {
             Some(listener) => match net::bind(listener, config) {
                 Ok(bound) => Some(bound.socket),

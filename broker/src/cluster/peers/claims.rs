@@ -168,6 +168,7 @@ mod tests {
         for (silent_ms, is_lost) in [(100, false), (60_000, true)] {
             let voter = ReplicaState {
                 directory_id: None,
+                admin_addresses: Default::default(),
                 id: BrokerId(1),
                 log_end_offset: None,
                 silent_ms: Some(silent_ms),

@@ -54,9 +54,15 @@ pub fn handle(
         .with_cluster_id(text(&image.cluster_id))
         .with_cluster_authorized_operations(operations);
     if is_controller {
-        let addresses = controllers::addresses(&ctx.broker.config, &image);
-        let leader = cluster.controller.quorum().leader;
-        let leader = leader.filter(|id| addresses.contains_key(id));
+        let config = &ctx.broker.config;
+        let quorum = cluster.controller.quorum();
+        let addresses = controllers::admin_addresses(config, &quorum, ctx.listener)
+            .unwrap_or_else(|| controllers::addresses(config, &image));
+        // If the leader lacks this listener, this node forwards the requests to it.
+        let leader = quorum.leader.map(|id| match addresses.contains_key(&id) {
+            true => id,
+            false => cluster.node_id,
+        });
         let nodes = addresses.iter().map(|(id, address)| {
             DescribeClusterBroker::default()
                 .with_broker_id(broker_id(*id))

@@ -45,6 +45,17 @@ fn a_broker_reports_its_lease_its_disks_and_its_offline_replicas() {
 }
 
 #[test]
+fn listeners_that_are_changed_at_run_time_are_reported() {
+    let in_file = "PLAINTEXT://localhost:9092";
+    let test = TestBroker::with_disks(1, &[("listeners", in_file)]);
+    let id = test.broker.node_id.to_string();
+    test.set_config(4, &id, "listeners", "PLAINTEXT://localhost:9094");
+    assert_eq!(found(&test), ["listeners_not_applied: listeners"]);
+    test.set_config(4, &id, "listeners", in_file);
+    assert_eq!(found(&test), [""; 0]);
+}
+
+#[test]
 fn a_disk_that_keeps_a_probe_for_too_long_is_reported_as_hung() {
     let test = TestBroker::new();
     let dir = test.replicas.log_dirs.iter().next().unwrap();
@@ -117,6 +128,7 @@ fn voters_are_judged_only_by_what_the_leader_knows() {
     let test = TestBroker::new();
     let voter = |id, end, silent_ms| ReplicaState {
         directory_id: None,
+        admin_addresses: Default::default(),
         id: BrokerId(id),
         log_end_offset: Some(Offset(end)),
         silent_ms,

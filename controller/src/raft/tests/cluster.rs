@@ -105,6 +105,7 @@ impl Bus {
             joins: self.joining.contains(&node),
             settings: QuorumSettings {
                 directory_id: None,
+                admin_addresses: Default::default(),
                 listed_voters: self.listed.iter().copied().map(BrokerId).collect(),
                 address: None,
             },

@@ -36,12 +36,27 @@ pub const KEYS: &[&str] = &[
     "ssl.key.pem",
 ];
 
+const TRUST_STORE: &str = "ssl.truststore.";
+
 #[derive(Clone, PartialEq, Eq)]
 pub struct Settings(BTreeMap<&'static str, String>);
 
 impl fmt::Debug for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_set().entries(self.0.keys()).finish()
+    }
+}
+
+impl Material {
+    /// Replaces the trust store by one that was read from [`Settings::trust_store`].
+    pub fn with_trust_store(mut self, store: Material) -> Material {
+        self.settings
+            .0
+            .retain(|key, _| !key.starts_with(TRUST_STORE));
+        self.settings.0.extend(store.settings.0);
+        self.files.retain(|key, _| !key.starts_with(TRUST_STORE));
+        self.files.extend(store.files);
+        self
     }
 }
 
@@ -70,6 +85,13 @@ impl Settings {
         }
         let settings = self.clone();
         Ok(Material { settings, files })
+    }
+
+    /// Returns the settings of the trust store alone.
+    pub fn trust_store(&self) -> Settings {
+        let mut settings = self.clone();
+        settings.0.retain(|key, _| key.starts_with(TRUST_STORE));
+        settings
     }
 
     pub fn requires_certificates(&self) -> bool {
