@@ -1,4 +1,4 @@
-// Kafka's objects for a broker's replicas and logs, answered from Ottla's responses. They can only be read.
+// Kafka's objects for a broker's replicas and logs, answered from Ottla's responses.
 package conformance;
 
 import java.io.File;
@@ -37,6 +37,7 @@ public record LogViews(Node node) {
     public LogManager logManager() {
         return Partial.of(LogManager.class, Map.of(
             "getLog", a -> log((TopicPartition) a[0], a.length > 1 && (boolean) a[1]),
+            "cleaner", a -> new CompactionViews(node).cleaner(),
             "isLogDirOnline", a -> directories().stream().anyMatch(one -> one.logDir().equals(a[0]) && one.errorCode() == 0),
             "liveLogDirs", a -> node.shared.brokerConfig().logDirs().stream().map(File::new).toList()));
     }
@@ -53,6 +54,7 @@ public record LogViews(Node node) {
     private Optional<UnifiedLog> log(TopicPartition id, boolean isFuture) {
         return replica(id, isFuture).map(replica -> Partial.of(UnifiedLog.class, Map.of(
             "dir", a -> new File(replica.directory, id.toString()),
+            "roll", a -> new CompactionViews(node).roll(id),
             "parentDir", a -> replica.directory,
             "size", a -> replica(id, isFuture).orElseThrow().bytes,
             "config", a -> new LogConfig(node.probe.configs(ConfigResource.Type.TOPIC, id.topic(), false),
