@@ -2,6 +2,8 @@
 //! controller.
 
 use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::process::Command;
 use std::time::Duration;
 
@@ -203,4 +205,46 @@ fn a_further_controller_listener_serves_tools_on_every_node() -> Result<()> {
         )?;
     }
     Ok(())
+}
+
+#[test]
+fn a_restarted_controller_serves_no_tool_until_it_has_caught_up() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::planned(folder.path(), 2)?;
+    let settings = cluster.settings_mut(1);
+    let mut values = settings.properties.iter();
+    let address = values.find_map(|(_, value)| value.split_once("CONTROLLER://"));
+    let address = address.context("the controller listener")?.1.to_owned();
+    *settings = settings
+        .clone()
+        .with("process.roles", "controller")
+        .with("listeners", format!("CONTROLLER://{address}"));
+    (1..=2).try_for_each(|number| cluster.begin(number))?;
+    cluster.wait_until_ready()?;
+    // The log needs later entries, so that the controller knows a committed part after its restart.
+    for topic in ["a", "b", "c"] {
+        let broker = cluster.broker(2)?.bootstrap();
+        ottla_ok(
+            broker,
+            &format!("topic create {topic} --replication-factor 1"),
+        )?;
+    }
+    cluster.take(1)?.stop()?;
+    drop(cluster.take(2)?);
+    cluster.begin(1)?;
+    until_true("the controller listens", || {
+        Ok(TcpStream::connect(&address).is_ok())
+    })?;
+
+    let mut tool = TcpStream::connect(address)?;
+    let api_versions = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0, 0];
+    tool.write_all(&api_versions)?;
+    tool.set_read_timeout(Some(Duration::from_secs(2)))?;
+    ensure!(
+        tool.read_exact(&mut [0; 4]).is_err(),
+        "it answered without a quorum"
+    );
+    cluster.begin(2)?;
+    tool.set_read_timeout(Some(Duration::from_secs(120)))?;
+    Ok(tool.read_exact(&mut [0; 4])?)
 }

@@ -501,7 +501,7 @@ fn bind_admin_listeners(broker: &Broker) -> Vec<Bound> {
                 broker
                     .closed_listeners
                     .lock()
-                    .push(format!("{listener}: {why}"));
+                    .push(format!("{}: {why}", listener.name));
             }
         }
     }

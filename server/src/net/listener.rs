@@ -146,6 +146,10 @@ async fn serve_all(
 ) -> io::Result<()> {
     let mut sessions = JoinSet::new();
     let mut stop = shutdown.clone();
+    tokio::select! {
+        () = super::handover::catch_up(&broker) => {}
+        _ = stop.wait_for(|stop| *stop) => return Ok(()),
+    }
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -156,6 +160,7 @@ async fn serve_all(
             _ = stop.wait_for(|stop| *stop) => break,
         };
         match accepted {
+            Ok((_, _, Some(begun))) if begun.is_outdated(&broker, &name) => {}
             Ok((socket, peer, begun)) => {
                 let peer = ottla_net::canonical(peer);
                 if let Some(wait) = admission.pause(broker.clock.now()) {

@@ -98,10 +98,12 @@ impl PeerAuthenticator {
         let listener = listener.ok_or(io::ErrorKind::NotFound)?;
         let mut principal = None;
         let mut first_bytes = FirstBytes::default();
+        let stores = self.certificates.server(&listener.name);
         let hand_over = |socket: TcpStream, tls, principal, first_bytes| {
             let socket = socket.into_std()?;
             let begun = Box::new(Begun {
                 tls,
+                stores: stores.clone(),
                 principal,
                 first_bytes,
             });
@@ -112,7 +114,7 @@ impl PeerAuthenticator {
             });
             Ok(None)
         };
-        let stream: Stream = match self.certificates.server(&listener.name) {
+        let stream: Stream = match stores.clone() {
             Some(server) => {
                 let mut stream = tls::handshake(&server, socket).await?;
                 if listener.protocol == SecurityProtocol::Ssl {
