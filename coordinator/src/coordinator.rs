@@ -179,8 +179,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// Drops an empty group that was never written to the log, such as one whose first join was
-    /// refused.
+    /// Drops an empty group that was never written to the log, such as one whose pending members
+    /// never joined.
     fn remove_if_unused(&mut self, id: &str) {
         let nothing = |group: &Group| group.is_unused() && !group.is_persistent();
         if self.groups.get(id).is_some_and(nothing) {
@@ -232,16 +232,11 @@ impl GroupCoordinator {
         }
         let id: Arc<str> = Arc::from(request.group.as_str());
         let now_ms = context.now_ms;
-        let is_new = !self.has_group(&id) && !self.has_offsets(&id);
         let mut at = ClassicContext::new(context, &mut self.timers);
-        let group = self
-            .groups
+        self.groups
             .entry(Arc::clone(&id))
-            .or_insert_with(|| Group::new(Arc::clone(&id), now_ms));
-        group.join(&mut at, token, request);
-        if is_new && !group.is_unused() {
-            group.append_creation(context.writer, now_ms);
-        }
+            .or_insert_with(|| Group::new(Arc::clone(&id), now_ms))
+            .join(&mut at, token, request);
         self.remove_if_unused(&id);
     }
 

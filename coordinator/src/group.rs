@@ -206,19 +206,6 @@ impl Group {
         Ok(())
     }
 
-    /// Records a new group as empty, as Kafka does. The group works without this record, so a
-    /// failure to append it is ignored.
-    pub(crate) fn append_creation(
-        &mut self,
-        writer: &mut dyn PartitionWriter<GroupRecord>,
-        now_ms: i64,
-    ) {
-        let mut empty = Group::new(Arc::clone(&self.id), now_ms);
-        if empty.append(writer, now_ms, &BTreeMap::new()).is_ok() {
-            self.durable = empty.durable;
-        }
-    }
-
     /// Appends a record for an empty group whose last record in the log still lists members.
     pub(crate) fn append_if_stale(
         &mut self,
