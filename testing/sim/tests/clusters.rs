@@ -135,21 +135,21 @@ fn first_tried(defect: Defect) -> Option<u64> {
         | Defect::OneAckIsEnough
         | Defect::TombstonesExpireAlone
         | Defect::WindowsAreNotTold => Some(1),
-        Defect::BrokerIdsAreTrusted
-        | Defect::DeletedRecordsStay
+        Defect::DeletedRecordsStay
         | Defect::EmptyDisksVote
         | Defect::FollowersDeleteCommitted
         | Defect::SnapshotsMissNewMembers => Some(2),
         Defect::CutsGoByMarkers
         | Defect::RestartsGoUnnoticed
+        | Defect::RestoredVotersElect
         | Defect::StaleJournalsAreReplayed => Some(3),
         Defect::DeletionsAreNotRecorded => Some(4),
         Defect::LeasesCountFromHearing => Some(5),
-        Defect::ProposedFollowersDoNotCount
+        Defect::BrokerIdsAreTrusted
+        | Defect::ProposedFollowersDoNotCount
         | Defect::RestartedReplicasAreNotEligible
         | Defect::SickDisksKeepLeading => Some(7),
-        Defect::RestoredVotersElect => Some(9),
-        Defect::AnybodyMayLead => Some(16),
+        Defect::AnybodyMayLead => Some(36),
         Defect::StaleProposalsCount => Some(40),
         Defect::ReassignmentsIgnoreMinIsr => Some(218),
         _ => None,
