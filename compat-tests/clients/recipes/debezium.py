@@ -3,25 +3,21 @@
 For each converter: a snapshot of a row with all common column types, an insert, an update, a
 delete, and two changes of the table. A second table is flattened, as for a sink. The records are
 read back with `ottla consume`, which decodes them with the schemas that the converter registered.
-Then the page docs/use/debezium.md is run with the first converter.
+Then the page docs/use/debezium.md is run.
 """
 
 import base64
-import os
-import shutil
 import struct
-import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
-from contextlib import contextmanager
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from connect_worker import connect, source
 from debezium_page import run_page
+from postgres_server import Postgres, postgres
 
-from services import Broker, broker, expect, free_port, http, running, until
+from services import Broker, broker, expect, http, until
 
 UUID = "123e4567-e89b-12d3-a456-426614174000"
 WKB = struct.pack("<BIdd", 1, 1, 1.5, 2.5)
@@ -86,63 +82,6 @@ CHANGES = """
 """
 
 
-@dataclass
-class Postgres:
-    programs: Path
-    port: int
-
-    def sql(self, database: str, text: str) -> None:
-        command = [str(self.programs / "psql"), "-qX", "-v", "ON_ERROR_STOP=1", "-U", "postgres"]
-        command += ["-h", "127.0.0.1", "-p", str(self.port), database]
-        subprocess.run(command, input=text.encode(), check=True)
-
-
-@contextmanager
-def postgres(folder: Path) -> Iterator[Postgres]:
-    server = Postgres(Path(os.environ["POSTGRES_BIN"]), free_port())
-    data = folder / "postgres"
-    data.mkdir()
-    options: dict[str, Any] = {"cwd": data}
-    # PostgreSQL refuses to run as root.
-    if os.geteuid() == 0:
-        folder.chmod(0o755)
-        shutil.chown(data, "nobody")
-        options["user"] = "nobody"
-    initdb = [str(server.programs / "initdb"), "-U", "postgres", "-A", "trust", "--no-sync"]
-    subprocess.check_output([*initdb, "-E", "UTF8", "--no-locale", str(data)], **options)
-    command = [str(server.programs / "postgres"), "-D", str(data), "-p", str(server.port)]
-    command += ["-h", "127.0.0.1", "-k", "", "-c", "wal_level=logical", "-c", "fsync=off"]
-    ready = [str(server.programs / "pg_isready"), "-q", "-h", "127.0.0.1", "-p", str(server.port)]
-    with running(command, folder / "postgres.log", **options):
-        until("PostgreSQL", lambda: subprocess.call(ready) == 0)
-        yield server
-
-
-@contextmanager
-def connect(folder: Path, ottla: Broker, classpath: str) -> Iterator[str]:
-    """A worker in distributed mode, which keeps its own state in the broker; its URL."""
-    url = f"http://127.0.0.1:{free_port()}"
-    settings = {
-        "bootstrap.servers": ottla.address,
-        "group.id": "connect",
-        "listeners": url,
-        "plugin.discovery": "service_load",
-        "key.converter": "org.apache.kafka.connect.json.JsonConverter",
-        "value.converter": "org.apache.kafka.connect.json.JsonConverter",
-    }
-    for kind in ("config", "offset", "status"):
-        settings[f"{kind}.storage.topic"] = f"connect-{kind}"
-        settings[f"{kind}.storage.replication.factor"] = "1"
-    file = folder / "worker.properties"
-    file.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
-    command = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", classpath]
-    command += ["-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]
-    command += ["org.apache.kafka.connect.cli.ConnectDistributed", str(file)]
-    with running(command, folder / "connect.log"):
-        until("Kafka Connect", lambda: http(f"{url}/health"))
-        yield url
-
-
 def tables() -> str:
     definitions = ", ".join(f"{name} {kind}" for name, kind, _, _ in COLUMNS)
     values = ", ".join(value for _, _, value, _ in COLUMNS)
@@ -157,19 +96,7 @@ def tables() -> str:
 
 
 def connector(name: str, converter: str, ottla: Broker, database: Postgres) -> dict[str, str]:
-    return {
-        "connector.class": "io.debezium.connector.postgresql.PostgresConnector",
-        "database.hostname": "127.0.0.1",
-        "database.port": str(database.port),
-        "database.user": "postgres",
-        "database.dbname": name,
-        "plugin.name": "pgoutput",
-        "slot.name": name,
-        "topic.prefix": name,
-        "key.converter": converter,
-        "key.converter.schema.registry.url": ottla.registry,
-        "value.converter": converter,
-        "value.converter.schema.registry.url": ottla.registry,
+    return source(name, converter, ottla, database) | {
         "transforms": "flatten",
         "transforms.flatten.type": "io.debezium.transforms.ExtractNewRecordState",
         "transforms.flatten.delete.tombstone.handling.mode": "rewrite",
@@ -225,7 +152,6 @@ def main(classpath: str, *converters: str) -> None:
             print(f"Debezium with {converter}: passed")
         database.sql("postgres", "create database shop")
         replacements = {
-            "io.confluent.connect.avro.AvroConverter": converters[0],
             "localhost:8083": worker,
             '"localhost"': '"127.0.0.1"',
             '"5432"': f'"{database.port}"',

@@ -1,4 +1,4 @@
-"""Runs docs/use/debezium.md as it is written, with this run's ports and converter.
+"""Runs docs/use/debezium.md as it is written, with this run's ports.
 
 A query is repeated until it gives the table that follows it. The recipe cannot wait for a day, so
 in a query `now()` becomes 24 hours after the moment before the last changes in PostgreSQL.
@@ -21,11 +21,8 @@ PAGE = Path(__file__).parents[3] / "docs/use/debezium.md"
 STEP = re.compile(r"^```(\w+)\n(.*?)^```\n(?:\n((?:\|[^\n]*\n)+))?", re.MULTILINE | re.DOTALL)
 
 
-def run_page(ottla: Broker, postgres: Callable[[str], None], replacements: dict[str, str]) -> None:
-    replacements = replacements | {
-        "http://localhost:8080": ottla.http,
-        "http://localhost:8081": ottla.registry,
-    }
+def run_page(ottla: Broker, postgres: Callable[[str], str], replacements: dict[str, str]) -> None:
+    replacements = replacements | {"http://localhost:8080": ottla.http}
     page = re.sub(
         "|".join(map(re.escape, replacements)),
         lambda found: replacements[found[0]],
@@ -44,7 +41,7 @@ def run_page(ottla: Broker, postgres: Callable[[str], None], replacements: dict[
             queries += 1
         else:
             duckdb.execute(text)
-    expect("the number of queries", queries, 3)
+    expect("the number of queries", queries, 4)
 
 
 def query(duckdb: Any, text: str, table: str) -> None:

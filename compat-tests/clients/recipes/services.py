@@ -2,24 +2,29 @@
 
 import json
 import os
+import random
 import socket
 import subprocess
 import sys
 import time
 import urllib.request
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
 
 T = TypeVar("T")
 TIME_LIMIT_S = 300
+PORTS = iter(random.sample(range(10000, 30000), 1000))
 
 
 def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return int(server.getsockname()[1])
+    """A port below those of outgoing connections, so it stays free while its server is down."""
+    for port in PORTS:
+        with suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            return port
+    raise OSError("no port is free")
 
 
 def until(what: str, attempt: Callable[[], T | None]) -> T:
@@ -49,7 +54,7 @@ def http(url: str, body: object = None) -> Any:
 
 
 @contextmanager
-def running(command: list[str], log: Path, **options: Any) -> Iterator[None]:
+def running(command: list[str], log: Path, grace_s: float = 60, **options: Any) -> Iterator[None]:
     """The process runs during the block. After a failure the end of its log is shown."""
     with log.open("w") as output:
         process = subprocess.Popen(command, stdout=output, stderr=output, **options)
@@ -61,9 +66,11 @@ def running(command: list[str], log: Path, **options: Any) -> Iterator[None]:
     finally:
         process.terminate()
         try:
-            process.wait(60)
+            if grace_s:
+                process.wait(grace_s)
         finally:
             process.kill()
+            process.wait()
 
 
 @dataclass
