@@ -6,7 +6,7 @@ mod orders;
 mod snapshots;
 
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_client::producer::{DeliveryResult, Producer};
@@ -39,6 +39,9 @@ pub struct Plan {
     /// Commits of changed keys for each table
     #[arg(long, default_value_t = 25, value_parser = clap::value_parser!(u32).range(1..))]
     commits: u32,
+    /// Pairs of runs on one and on two CPUs, for each kind of table
+    #[arg(long, default_value_t = 3)]
+    pairs: u32,
 }
 
 const TOPIC: &str = "orders";
@@ -56,14 +59,32 @@ struct Run {
     end_offset: i64,
 }
 
+/// The MB that got into a table.
+struct Rates {
+    per_cpu_second: f64,
+    per_second: f64,
+}
+
 pub fn run(plan: &Plan) -> Result<()> {
     plan.common.print(|places| {
         let mut report = Report::default();
         let mut add = |figure: &str, value| report.add(Kind::Ottla, figure, value);
         for kind in ["log", "state"] {
             eprintln!("-- ottla.table={kind}");
-            let rate = Run::with(places, |run| run.load(kind, plan.records))?;
-            add(&format!("{kind} table: MB per CPU second"), rate);
+            let rates = Run::with(places, |run| run.load(kind, plan.records, None))?;
+            add(
+                &format!("{kind} table: MB per CPU second"),
+                rates.per_cpu_second,
+            );
+            let mut ratios = Vec::new();
+            for _ in 0..plan.pairs {
+                let on = |cpus| Run::with(places, |run| run.load(kind, plan.records, Some(cpus)));
+                let on_one = on("0")?.per_second;
+                ratios.push(on("0,1")?.per_second / on_one);
+            }
+            if let Some(ratio) = median(&ratios) {
+                add(&format!("{kind} table: rate, two CPUs to one"), ratio);
+            }
         }
         let mut sizes = Vec::new();
         for (name, keys) in [("1x", plan.keys), ("10x", 10 * plan.keys)] {
@@ -130,13 +151,17 @@ impl Run {
         snapshots::wait_for(self.directory.path(), &cut)
     }
 
-    /// Writes records with distinct keys, and then turns the table on. Returns the MB that got into
-    /// the table per second of the broker's CPU time.
-    fn load(&mut self, kind: &str, records: u64) -> Result<f64> {
+    /// Writes records with distinct keys, and then turns the table on. From then on the broker runs
+    /// only on `cpus`.
+    fn load(&mut self, kind: &str, records: u64, cpus: Option<&str>) -> Result<Rates> {
         let mut size_bytes = 0;
         for first in (0..records).step_by(SEND_RECORDS as usize) {
             size_bytes += self.produce(first..records.min(first + SEND_RECORDS))?;
         }
+        if let Some(cpus) = cpus {
+            printed(Command::new("taskset").args(["-apc", cpus, &self.peer.pid().to_string()]))?;
+        }
+        let began = Instant::now();
         let meter = Meter::start(&[self.peer.pid()])?;
         let settings = [
             ("ottla.table", kind),
@@ -148,12 +173,16 @@ impl Run {
         // Records that do not fit the schema would go to the table of errors, at another cost.
         let is_whole = summary["ottla.rows"].as_str() == Some(&records.to_string());
         ensure!(is_whole, "the table lacks rows: {summary}");
-        Ok(size_bytes as f64 / 1e6 / seconds)
+        let size_mb = size_bytes as f64 / 1e6;
+        Ok(Rates {
+            per_cpu_second: size_mb / seconds,
+            per_second: size_mb / began.elapsed().as_secs_f64(),
+        })
     }
 
     /// Changes random keys of a state table, and returns the figures with their names and units.
     fn commits(&mut self, keys: u64, count: u32) -> Result<[(&'static str, &'static str, f64); 5]> {
-        self.load("state", keys)?;
+        self.load("state", keys, None)?;
         let (mut times_ms, mut sizes_kb) = (Vec::new(), Vec::new());
         let mut known = snapshots::files(self.directory.path())?;
         let mut meter = Meter::start(&[self.peer.pid()])?;

@@ -8,7 +8,7 @@ fn records_and_changed_keys_get_into_tables() {
     require!(CURL);
     let folder = tempfile::tempdir().unwrap();
     let output = Command::new(env!("CARGO_BIN_EXE_ottla-bench"))
-        .args("tables --records 2000 --keys 1000 --commits 2 --json --data".split(' '))
+        .args("tables --records 2000 --keys 1000 --commits 2 --pairs 0 --json --data".split(' '))
         .arg(folder.path())
         .output()
         .unwrap();

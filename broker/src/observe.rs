@@ -87,6 +87,9 @@ pub fn observe(broker: &Broker) -> Observation {
         archive: holds::archive_sample(broker),
         tier: tier::sample(broker),
         table_lag_records: holds::table_lag_records(broker),
+        table_error_records: broker
+            .copies
+            .count_of(ottla_protocol::health::TABLES_HAVE_ERRORS),
         problems: problems::problems(broker),
     }
 }

@@ -73,6 +73,8 @@ impl Level {
     pub const STREAMS: Level = Level(2);
     /// `NodeChange::UnregisterController`.
     pub const UNREGISTERED_CONTROLLERS: Level = Level(2);
+    /// From this level on, a table keeps its schemas, follows migrations, and may be partitioned.
+    pub const TABLE_HISTORIES: Level = Level(2);
     /// The highest level that this release supports.
     pub const NEWEST: Level = Level(2);
 

@@ -265,6 +265,20 @@ kinds! {
         | "Tables have missed records of {count} partitions"
         "these records were removed before their table had them, or cannot be checked after a \
          change of leader; remove the cause, then run `ottla cluster acknowledge-losses`";
+    TABLES_HAVE_ERRORS "tables_have_errors" Remark
+        "Records of 1 topic do not fit the columns of its table"
+        | "Records of {count} topics do not fit the columns of their tables"
+        "the table TOPIC~errors has each record with the reason; remove the cause, then run \
+         `ottla table rebuild TOPIC`";
+    TABLES_MAY_DIFFER "tables_may_differ" Remark
+        "The table of 1 topic may differ from its source"
+        | "The tables of {count} topics may differ from their sources"
+        "apply the named remedy; `ottla table describe TOPIC` lists all columns";
+    TABLES_LOSE_KEYS "tables_lose_keys" Remark
+        "Retention deletes rows from the state table of 1 topic"
+        | "Retention deletes rows from the state tables of {count} topics"
+        "to keep rows that do not change, set cleanup.policy=compact, or set retention.ms and \
+         retention.bytes to -1";
     TABLES_WITHOUT_URL "tables_without_url" Remark
         "1 topic has ottla.table, but this broker writes no tables"
         | "{count} topics have ottla.table, but this broker writes no tables"

@@ -90,6 +90,7 @@ fn kind_of(finding: &Finding) -> Kind {
         Condition::Paused(_) | Condition::Overdue(_) => overdue,
         Condition::Unchecked => health::COPIES_UNCHECKED,
         Condition::Missed(_) => missed,
+        Condition::Remarked(remark) => remark.kind,
     }
 }
 
@@ -119,6 +120,7 @@ fn of_progress(kind: Kind, findings: &[Finding]) -> Option<Problem> {
             }
             Condition::Unchecked => ("", (*duty).to_owned()),
             Condition::Missed(_) => continue,
+            Condition::Remarked(remark) => ("", remark.text.clone()),
         };
         let texts = items.entry((name.as_str(), object)).or_default();
         texts.insert(text);

@@ -1,5 +1,7 @@
 //! `ottla table`: shows a topic's Iceberg table, and compares it with the topic.
 
+mod rebuild;
+
 use clap::{Args, Subcommand};
 use ottla_client::cluster::Cluster;
 use ottla_client::error::Reason;
@@ -10,7 +12,7 @@ use ottla_state::time_text;
 use ottla_store::MarkerKind;
 use ottla_table::metadata::{Snapshot, summary};
 use ottla_table::verify::{Report, Verdict, verify};
-use ottla_table::{Gap, Head, Part, Properties, Source, TableStore, Tables};
+use ottla_table::{Gap, Head, Noted, Part, Properties, Source, TableStore, Tables};
 
 use super::backup::store_options;
 use super::produce::counted;
@@ -29,6 +31,8 @@ pub(crate) enum TableCommand {
     Snapshots(TableArgs),
     /// Read a topic's table, and compare every row with the topic at the snapshot's cut
     Verify(VerifyArgs),
+    /// Convert all records again, errors included, and choose the columns anew; no row is dropped
+    Rebuild(rebuild::RebuildArgs),
     /// Remove the tag that keeps a snapshot since a take-over, so that its rows are deleted
     Release(ReleaseArgs),
 }
@@ -68,15 +72,32 @@ pub(crate) fn run(command: &TableCommand, client: &ClientArgs) -> Outcome {
         TableCommand::Describe(args) => {
             let (store, head) = args.open(&mut cluster)?;
             let properties = Properties::of(&head.metadata)?;
-            describe(&store, &head, &properties).print(client.output);
+            let doubts = doubts(&args.topic, &properties, &mut cluster);
+            describe(&store, &head, &properties, &doubts).print(client.output);
+            if let backlog @ 1.. = head.backlog() {
+                notice!(
+                    "the first commit has {} left to convert",
+                    counted(backlog, "record")
+                );
+            }
+            list_doubts(&args.topic, &doubts);
+            warn_of_retention(&args.topic, &mut cluster);
             list_missed(&properties.missing);
             check_not_stopped(&properties)
         }
         TableCommand::Snapshots(args) => {
-            snapshots(&args.open(&mut cluster)?.1).print(client.output);
+            let (store, mut head) = args.open(&mut cluster)?;
+            for snapshot in &mut head.metadata.snapshots {
+                // The oldest snapshots may expire meanwhile.
+                *snapshot = store
+                    .with_lists(snapshot)
+                    .unwrap_or_else(|_| snapshot.clone());
+            }
+            snapshots(&head).print(client.output);
             Ok(())
         }
         TableCommand::Verify(args) => run_verify(args, &mut cluster, client),
+        TableCommand::Rebuild(args) => rebuild::run(args, &mut cluster),
         TableCommand::Release(args) => release(args, &mut cluster),
     }
 }
@@ -166,7 +187,50 @@ fn offset_count(missed: &[Gap]) -> i64 {
     missed.iter().map(|(_, gap)| gap.end - gap.start).sum()
 }
 
-fn describe(store: &TableStore, head: &Head, properties: &Properties) -> Table {
+/// Warns if the topic has a state table, and its retention deletes the last records of keys.
+pub(crate) fn warn_of_retention(topic: &str, cluster: &mut Cluster) {
+    let mut value = |key| cluster.topic_config(topic, key).unwrap_or_default();
+    if value("ottla.table") == "state"
+        && value("cleanup.policy").contains("delete")
+        && ["retention.ms", "retention.bytes"]
+            .into_iter()
+            .any(|key| value(key) != "-1")
+    {
+        notice!(
+            "warning: the state table of \"{topic}\" loses a row when retention deletes its \
+             record; {}",
+            ottla_protocol::health::TABLES_LOSE_KEYS.next
+        );
+    }
+}
+
+fn doubts<'p>(topic: &str, properties: &'p Properties, cluster: &mut Cluster) -> Vec<&'p Noted> {
+    let confirmed = cluster.topic_config(topic, "ottla.table.confirmed.ms");
+    properties
+        .upkeep
+        .doubts
+        .unconfirmed(confirmed.and_then(|it| it.parse().ok()))
+        .collect()
+}
+
+fn list_doubts(topic: &str, doubts: &[&Noted]) {
+    for noted in doubts {
+        notice!(
+            "{}",
+            noted.doubt.explanation().replace(char::is_control, " ")
+        );
+    }
+    if let Some(time_ms) = doubts.iter().map(|it| it.time_ms).max() {
+        notice!(
+            "to accept the table as it is, run `ottla topic config {topic} --set \
+             ottla.table.confirmed.ms={time_ms}`"
+        );
+    }
+}
+
+fn describe(store: &TableStore, head: &Head, properties: &Properties, doubts: &[&Noted]) -> Table {
+    let mut uncertain = Vec::from_iter(doubts.iter().map(|it| &*it.doubt.column));
+    uncertain.dedup();
     let definition = &properties.definition;
     table! {
         for snapshot in head.metadata.current().iter();
@@ -180,6 +244,7 @@ fn describe(store: &TableStore, head: &Head, properties: &Properties) -> Table {
         "size_bytes" => number(snapshot, summary::SIZE_BYTES),
         "location" => store.location(Part::Rows),
         "missed" => offset_count(&properties.missing),
+        "uncertain_columns" => (!uncertain.is_empty()).then(|| uncertain.join(",")),
     }
 }
 
@@ -252,7 +317,11 @@ fn run_verify(args: &VerifyArgs, cluster: &mut Cluster, client: &ClientArgs) -> 
         },
     )?;
     drop(meter);
-    verdict(snapshot, &report).print(client.output);
+    let mut doubts = doubts(topic, &properties, cluster);
+    doubts.retain(|_| id == head.metadata.current_snapshot_id);
+    let may_differ = doubts.iter().any(|it| !it.doubt.is_assumption());
+    verdict(&store.with_lists(snapshot)?, &report, may_differ).print(client.output);
+    list_doubts(topic, &doubts);
     for (record, how) in &report.listed {
         notice!(
             "partition {}, offset {}: {how}",
@@ -272,24 +341,32 @@ fn run_verify(args: &VerifyArgs, cluster: &mut Cluster, client: &ClientArgs) -> 
             .why("a trim, a nearly full disk or the source of a link has removed them too early")
             .hint("the table goes on, and its other rows can be used"));
     }
+    if may_differ {
+        let what = format!("the table equals \"{topic}\", but may differ from that topic's source");
+        return Err(Fault::new("E2116", Exit::Unhealthy, what).hint("apply the remedies above"));
+    }
     if report.not_compared > 0 && client.output == OutputFormat::Table {
         let count = counted(report.not_compared, "row");
-        notice!("{count} could not be compared, because the records or their schemas are gone");
+        notice!(
+            "{count} could not be compared, because the records or their schemas are gone, or the \
+             records have placeholders"
+        );
     }
     Ok(())
 }
 
-fn verdict(snapshot: &Snapshot, report: &Report) -> Table {
+fn verdict(snapshot: &Snapshot, report: &Report, may_differ: bool) -> Table {
     table! {
         for report in [report];
         "snapshot" => snapshot.snapshot_id,
         "at" => snapshot.get(summary::AT),
         "verdict" => match report.verdict() {
+            Verdict::MissedRecords => "missed records",
+            Verdict::Different => "different",
+            _ if may_differ => "may differ",
             Verdict::Equal => "equal",
             Verdict::EqualWhereCompared => "equal where compared",
             Verdict::NothingCompared => "nothing compared",
-            Verdict::MissedRecords => "missed records",
-            Verdict::Different => "different",
         },
         "rows" => report.rows,
         "errors" => report.errors,

@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ottla_protocol::types::TopicId;
 use ottla_security::Secret;
 
 use crate::archive::StoreOptions;
+use crate::key::GrammarError;
 
 pub const TABLE_KEY: &str = "ottla.table";
 
@@ -34,4 +36,34 @@ pub struct TopicTable {
     pub format: String,
     pub commit_interval: Duration,
     pub snapshot_retention: Duration,
+    pub confirmed_ms: Option<i64>,
+    pub continues: Option<TopicId>,
+    pub delete_lag_ms: i64,
+    pub partition_by: String,
+    pub rebuild: String,
+    /// The old and the new names of columns.
+    pub renames: Vec<(String, String)>,
+    pub retention_ms: Option<i64>,
+    pub infers_values: bool,
+    pub value_message: Option<String>,
+    pub value_subject: Option<String>,
+}
+
+/// Parses the value of `ottla.table.renames`.
+pub(crate) fn renames(text: &str) -> Result<Vec<(String, String)>, GrammarError> {
+    let pair = |text: &str| match Vec::from_iter(text.split(':').map(str::trim))[..] {
+        [old, new] if !old.is_empty() && !new.is_empty() => Ok((old.to_owned(), new.to_owned())),
+        _ => Err(GrammarError("pairs OLD:NEW, separated by commas")),
+    };
+    text.split(',')
+        .filter(|it| !it.trim().is_empty())
+        .map(pair)
+        .collect()
+}
+
+/// Parses the value of `ottla.table.continues`.
+pub(crate) fn continued(text: &str) -> Result<Option<TopicId>, GrammarError> {
+    let id = (!text.is_empty()).then(|| text.parse().map(TopicId));
+    id.transpose()
+        .map_err(|_| GrammarError("a topic id as a UUID with hyphens"))
 }

@@ -220,6 +220,7 @@ pub struct Observation {
     pub archive: ArchiveSample,
     pub tier: TierSample,
     pub table_lag_records: u64,
+    pub table_error_records: u64,
     /// The problems that `/health` reports.
     pub problems: Vec<Problem>,
 }

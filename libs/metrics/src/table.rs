@@ -1017,6 +1017,12 @@ pub const METRICS: &[Metric] = &[
         Number(|gathered| gathered.observation.archive.interval.as_secs_f64()),
     ),
     gauge(
+        "ottla_table_error_records",
+        "records",
+        "Records that do not fit the columns, summed over the tables that this broker commits.",
+        Number(|gathered| gathered.observation.table_error_records as f64),
+    ),
+    gauge(
         "ottla_table_lag_records",
         "records",
         "Offsets that are not yet known to be in their topic's table, summed over the partitions \

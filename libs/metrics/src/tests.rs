@@ -79,6 +79,7 @@ fn observation() -> Observation {
         groups: groups(),
         archive: ArchiveSample::default(),
         table_lag_records: 0,
+        table_error_records: 0,
         scrub: ScrubSample {
             passes: 1,
             bytes: 2,

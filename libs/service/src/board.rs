@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ottla_protocol::health::Kind;
 use ottla_protocol::types::TopicId;
 use parking_lot::Mutex;
 
@@ -80,6 +81,16 @@ pub enum Condition {
     /// The broker has started, and does not know yet whether the copy has stopped or has losses.
     Unchecked,
     Missed(Loss),
+    Remarked(Remark),
+}
+
+/// Something that an operator should know about a copy that makes progress.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Remark {
+    pub kind: Kind,
+    pub text: String,
+    /// The number of affected records, if they are counted.
+    pub records: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,6 +114,7 @@ struct Status {
     pause: Option<Pause>,
     is_unchecked: bool,
     losses: Vec<Loss>,
+    remarks: Vec<Remark>,
     /// Whether a failure was logged and the recovery was not.
     must_log_recovery: bool,
 }
@@ -118,7 +130,8 @@ impl Status {
             (None, deadline) => deadline.map(|deadline| Condition::Overdue(now - deadline)),
         };
         let losses = self.losses.iter().cloned().map(Condition::Missed);
-        progress.into_iter().chain(losses)
+        let remarks = self.remarks.iter().cloned().map(Condition::Remarked);
+        progress.into_iter().chain(losses).chain(remarks)
     }
 }
 
@@ -147,6 +160,7 @@ impl Board {
             pause: None,
             is_unchecked: false,
             losses: Vec::new(),
+            remarks: Vec::new(),
             must_log_recovery: false,
         };
         let mut entries = self.0.lock();
@@ -175,6 +189,16 @@ impl Board {
             }));
         }
         findings
+    }
+
+    /// Returns the number of records in the remarks of one kind.
+    pub fn count_of(&self, kind: Kind) -> u64 {
+        let entries = self.0.lock();
+        let remarks = entries.statuses.values().flat_map(|it| &it.remarks);
+        remarks
+            .filter(|it| it.kind == kind)
+            .map(|it| it.records)
+            .sum()
     }
 
     /// Returns the number of failed attempts since the broker started.
@@ -266,6 +290,10 @@ impl Reporter {
     /// Replaces the known losses. The copy must store them, because the board does not.
     pub fn set_losses(&self, losses: Vec<Loss>) {
         self.update(|status| status.losses = losses);
+    }
+
+    pub fn set_remarks(&self, remarks: Vec<Remark>) {
+        self.update(|status| status.remarks = remarks);
     }
 
     fn update<T>(&self, change: impl FnOnce(&mut Status) -> T) -> T {

@@ -11,7 +11,8 @@ mod lane;
 mod owner;
 
 pub use board::{
-    Board, Condition, CopyKind, Failure, FailureKind, Finding, Loss, Pause, Reporter, Subject,
+    Board, Condition, CopyKind, Failure, FailureKind, Finding, Loss, Pause, Remark, Reporter,
+    Subject,
 };
 pub use lane::{Context, Job, JobHandle, Lane, Next};
 pub use owner::pick_owner;

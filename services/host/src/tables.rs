@@ -1,5 +1,7 @@
 //! The tables of a node: gives their service access to its broker.
 
+mod schemas;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,25 +12,21 @@ use ottla_client::cluster::Cluster;
 use ottla_client::error::{Error, Outcome};
 use ottla_config::Config;
 use ottla_config::memory::Budget;
-use ottla_config::table::TABLE_KEY;
+use ottla_config::table::{TABLE_KEY, TopicTable};
 use ottla_controller::image::TopicImage;
 use ottla_controller::record::ConfigResource;
 use ottla_controller::version::Level;
 use ottla_controller::{MetadataImage, Service as ServiceKind};
-use ottla_protocol::schema_id::SchemaId;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 use ottla_registry::Registry;
-use ottla_registry::bodies::Deleted;
-use ottla_registry::codec::{Missing, Source};
 use ottla_replica::assignments::topic_config;
-use ottla_rows::{Schemas, TopicSchemas};
-use ottla_schema::Schema;
+use ottla_rows::{Hints, Schemas};
 use ottla_service::{Board, pick_owner};
 use ottla_store::MarkerKind;
 use ottla_store::owner::{Ownership, Standing};
 use ottla_table::catalog::Catalog;
 use ottla_table::service::{Host, Service, Topic};
-use ottla_table::{Definition, Tables};
+use ottla_table::{Definition, Partitioning, Settings, Tables};
 use parking_lot::Mutex;
 
 use crate::local_broker::LocalBroker;
@@ -39,8 +37,10 @@ pub type SchemaSource = Arc<dyn Fn(&str) -> Box<dyn Schemas> + Send + Sync>;
 /// Returns the schemas in this node's copy of the registry.
 pub fn registry_schemas(registry: Arc<Registry>) -> SchemaSource {
     Arc::new(move |topic: &str| -> Box<dyn Schemas> {
-        let source = LocalRegistry(Arc::clone(&registry));
-        Box::new(TopicSchemas::new(source, topic))
+        Box::new(schemas::LocalSchemas {
+            registry: Arc::clone(&registry),
+            topic: topic.to_owned(),
+        })
     })
 }
 
@@ -85,6 +85,29 @@ fn committer_of(topic: &TopicImage, level: Level, able: &[BrokerId]) -> Option<B
     pick_owner(leader.into_iter().chain(replicas.copied()), able)
 }
 
+/// Leaves out the keys that do not apply to the table's kind.
+fn settings_of(table: TopicTable) -> Settings {
+    let is_log = table.kind.as_deref() == Some("log");
+    Settings {
+        hints: Hints {
+            renames: table.renames,
+            subject: table.value_subject,
+            message: table.value_message,
+            infers: table.infers_values,
+        },
+        partitioning: if is_log {
+            Partitioning::named(&table.partition_by)
+        } else {
+            Partitioning::None
+        },
+        retention_ms: table.retention_ms.filter(|_| is_log),
+        delete_lag_ms: table.delete_lag_ms,
+        rebuild: table.rebuild,
+        confirmed_ms: table.confirmed_ms,
+        continues: table.continues,
+    }
+}
+
 /// Returns the topics with tables that a broker commits or has a replica of, ordered by id.
 fn topics_of(broker: &Broker, image: &MetadataImage) -> Vec<Topic> {
     let me = broker.node_id;
@@ -104,6 +127,7 @@ fn topics_of(broker: &Broker, image: &MetadataImage) -> Vec<Topic> {
         }
         let config = topic_config(&broker.config, image, &topic.name);
         let table = config.table;
+        let settings = (level >= Level::TABLE_HISTORIES).then(|| settings_of(table.clone()));
         let Some(kind) = table.kind.filter(|_| !config.is_being_restored) else {
             continue;
         };
@@ -116,6 +140,9 @@ fn topics_of(broker: &Broker, image: &MetadataImage) -> Vec<Topic> {
             },
             interval: table.commit_interval,
             retention: table.snapshot_retention,
+            settings,
+            has_retention: config.cleanup_policy.delete
+                && config.retention_ms.or(config.retention_bytes).is_some(),
             is_committer,
         });
     }
@@ -214,31 +241,5 @@ impl Host for BrokerHost {
         if let Some(broker) = self.local.get() {
             broker.replicas.hold.release_table(topic, offsets);
         }
-    }
-}
-
-/// This node's copy of the registry, read with the broker's permissions.
-struct LocalRegistry(Arc<Registry>);
-
-impl Source for LocalRegistry {
-    fn schema(&mut self, id: SchemaId, subject: &str) -> Result<Arc<Schema>, Missing> {
-        let found = self
-            .0
-            .read(|view| view.schema_in_context(id, &view.subject_for(id, subject)));
-        found.map_err(|error| match error.status() {
-            500.. => Missing::Registry,
-            _ => Missing::Schema,
-        })
-    }
-
-    fn subjects(&mut self, id: i32, subject: &str) -> Vec<String> {
-        let versions = self.0.read(|view| {
-            view.versions_of_id(id, Some(&view.subject_for_id(id, subject)), Deleted::With)
-        });
-        versions
-            .into_iter()
-            .flatten()
-            .map(|it| it.subject)
-            .collect()
     }
 }

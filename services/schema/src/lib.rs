@@ -78,7 +78,24 @@ struct Findings {
     warnings: Vec<Incompatibility>,
 }
 
-pub struct Schema(Parsed);
+pub struct Schema(Parsed, Texts);
+
+/// Everything from which a schema was parsed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Texts {
+    format: Format,
+    text: String,
+    /// The names and texts of the references.
+    referenced: Vec<(String, String)>,
+}
+
+impl Texts {
+    pub fn parse(&self) -> Result<Schema, Invalid> {
+        let all = self.referenced.iter();
+        let referenced = Vec::from_iter(all.map(|(name, text)| Referenced { name, text }));
+        Schema::parse(self.format, &self.text, &referenced)
+    }
+}
 
 enum Parsed {
     Avro(Box<avro::Avro>),
@@ -105,13 +122,33 @@ impl Schema {
         referenced: &[Referenced<'_>],
     ) -> Result<Schema, Invalid> {
         let text = text.trim_start_matches('\u{feff}');
-        Ok(Schema(match format {
+        let parsed = match format {
             Format::Avro => Parsed::Avro(avro::Avro::parse(text, referenced)?.into()),
             Format::Json => Parsed::Json(json::Json::parse(text, referenced)?.into()),
             Format::Protobuf => {
                 Parsed::Protobuf(protobuf::Protobuf::parse(text, referenced)?.into())
             }
-        }))
+        };
+        let owned = |it: &Referenced<'_>| (it.name.to_owned(), it.text.to_owned());
+        let texts = Texts {
+            format,
+            text: text.to_owned(),
+            referenced: referenced.iter().map(owned).collect(),
+        };
+        Ok(Schema(parsed, texts))
+    }
+
+    pub fn texts(&self) -> &Texts {
+        &self.1
+    }
+
+    /// Returns the bytes that a serializer writes between the schema id and a value. For Protobuf,
+    /// `message` selects the message, and defaults to the first one.
+    pub fn value_prefix(&self, message: Option<&str>) -> Result<Vec<u8>, Invalid> {
+        match &self.0 {
+            Parsed::Protobuf(one) => one.indexes_of(message),
+            _ => Ok(Vec::new()),
+        }
     }
 
     pub fn format(&self) -> Format {

@@ -3,7 +3,9 @@
 //! type, becomes JSON text.
 
 mod connect;
+mod datum;
 pub(crate) mod documents;
+mod inferred;
 pub(crate) mod leaf;
 mod values;
 
@@ -13,7 +15,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Invalid, Parsed, Schema, avro, protobuf};
 pub use connect::ConnectReader;
-pub use values::{Cell, Values};
+pub use datum::Datum;
+pub use inferred::{Inferred, InferringReader};
+pub use values::{Cell, Tolerance, Values};
 
 /// Types that are nested more deeply become JSON text.
 const MAX_DEPTH: usize = 16;
@@ -43,7 +47,8 @@ pub enum Primitive {
 }
 
 /// The type of a value. Every value except a map's key may be null.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum Shape {
     Primitive(Primitive),
     /// A struct has at least one member.
@@ -52,13 +57,17 @@ pub enum Shape {
     Map(Primitive, Box<Shape>),
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Member {
     pub name: String,
     pub identity: Identity,
     /// The identities that other versions of the schema may have for this member.
     pub aliases: Vec<Identity>,
     pub shape: Shape,
+    /// The value for records of versions that lack this member.
+    pub default: Datum,
+    /// The name of the logical type. It may change while the shape stays the same.
+    pub logical: Option<String>,
 }
 
 /// What makes members of two versions of a schema the same member.
@@ -70,6 +79,8 @@ pub enum Identity {
     Number(String, u32),
     /// A member that the caller adds. No schema has one.
     Added(String),
+    /// The id of the column from which the caller has read the member.
+    Column(i32),
 }
 
 impl Member {
@@ -79,6 +90,8 @@ impl Member {
             identity: Identity::Name(name.to_owned()),
             aliases: Vec::new(),
             shape,
+            default: Datum::Null,
+            logical: None,
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Avro's container format without compression, and the few types that manifests use.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
 const MAGIC: &[u8] = b"Obj\x01";
@@ -108,6 +110,16 @@ pub(crate) fn write<T>(
         file.0.extend(sync);
     }
     file.0.into()
+}
+
+/// Returns the properties of a container.
+pub(crate) fn header(file: &[u8]) -> Option<BTreeMap<String, String>> {
+    let mut all = BTreeMap::new();
+    Decoder(file.strip_prefix(MAGIC)?).block(|file| {
+        all.insert(file.text()?, file.text()?);
+        Some(())
+    })?;
+    Some(all)
 }
 
 /// Reads a container that [`write`] built with the same schema.

@@ -12,13 +12,15 @@ mod tests;
 use std::sync::OnceLock;
 
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_rows::Rules;
 use reqwest::StatusCode;
 use serde_json::{Value, json};
 
 use crate::metadata::Metadata;
+use crate::properties::Properties;
 use crate::store::{Head, Part};
 use changes::Remote;
-use rest::{Rest, Settings, encoded};
+use rest::{Answer, Rest, Settings, encoded};
 
 /// A REST catalog. All calls block, and each request has a deadline.
 pub struct Catalog {
@@ -49,9 +51,11 @@ impl Catalog {
     /// Brings a topic's two tables in the catalog up to `head`, and creates what is missing. It
     /// changes nothing if they are there or further, so it can be repeated after any error.
     pub fn publish(&self, topic: &str, head: &Head) -> Outcome {
+        let shortens =
+            Properties::of(&head.metadata).is_ok_and(|it| it.upkeep.rules == Rules::Full);
         Part::ALL.into_iter().try_for_each(|part| {
             let name = table_name(topic, part);
-            let followed = self.follow(&name, &head.table(part).1);
+            let followed = self.follow(&name, &head.table(part).1, shortens);
             followed.map_err(|error| Error {
                 what: format!("cannot update {}.{name} in the catalog", self.namespace),
                 ..error
@@ -59,14 +63,15 @@ impl Catalog {
         })
     }
 
-    fn follow(&self, name: &str, ours: &Metadata) -> Outcome {
+    /// With `shortens`, the catalog gets the snapshots without long lists of offsets.
+    fn follow(&self, name: &str, ours: &Metadata, shortens: bool) -> Outcome {
         let namespaces = self.namespaces_path()?;
         let tables = format!("{namespaces}/{}/tables", encoded(&self.namespace));
         let path = format!("{tables}/{name}");
         let mut answer = self.rest.get(&path)?;
         if answer.status == StatusCode::NOT_FOUND {
-            self.ensure_namespace(&namespaces)?;
-            answer = self.rest.post(&tables, &changes::creation(name, ours))?;
+            let namespace = self.ensure_namespace(&namespaces)?;
+            answer = self.create(&tables, name, &namespace, ours)?;
         }
         let mut remote = Remote::parse(answer.json()?)?;
         remote.check_owner(ours)?;
@@ -75,14 +80,37 @@ impl Catalog {
             remote = Remote::parse(self.rest.post(&path, &commit)?.json()?)?;
             remote.check_owner(ours)?;
         }
-        if let Some(commit) = remote.commit_of_snapshots(ours)? {
+        if let Some(commit) = remote.commit_of_snapshots(ours, shortens)? {
             self.rest.post(&path, &commit)?.json()?;
         }
         Ok(())
     }
 
+    /// Some catalogs demand a location, and others refuse every one that they have not chosen. So
+    /// the first request has one only if the namespace does, and after a refusal it is the reverse.
+    fn create(
+        &self,
+        tables: &str,
+        name: &str,
+        namespace: &Value,
+        ours: &Metadata,
+    ) -> Outcome<Answer> {
+        let parent = namespace["properties"]["location"].as_str();
+        let mut requests = [0, 1].map(|_| changes::creation(name, ours));
+        match parent.map(|it| it.trim_end_matches('/')) {
+            Some(parent) => requests[0]["location"] = format!("{parent}/{name}").into(),
+            None => requests[1]["location"] = format!("{}-catalog", ours.location).into(),
+        }
+        match self.rest.post(tables, &requests[0])? {
+            answer if answer.status == StatusCode::BAD_REQUEST => {
+                self.rest.post(tables, &requests[1])
+            }
+            answer => Ok(answer),
+        }
+    }
+
     /// Looks before it creates, because the brokers may have rights only within the namespace.
-    fn ensure_namespace(&self, namespaces: &str) -> Outcome {
+    fn ensure_namespace(&self, namespaces: &str) -> Outcome<Value> {
         let path = format!("{namespaces}/{}", encoded(&self.namespace));
         let mut answer = self.rest.get(&path)?;
         if answer.status == StatusCode::NOT_FOUND {
@@ -90,8 +118,8 @@ impl Catalog {
             answer = self.rest.post(namespaces, &namespace)?;
         }
         match answer.status {
-            StatusCode::CONFLICT => Ok(()),
-            _ => answer.json().map(drop),
+            StatusCode::CONFLICT => Ok(Value::Null),
+            _ => answer.json(),
         }
     }
 

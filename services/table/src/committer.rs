@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_platform::wall_ms;
 use ottla_protocol::types::TopicId;
+use ottla_rows::Rules;
 use ottla_state::topic::ResolvedCut;
 use ottla_state::{At, Brokers, StateError};
 
@@ -18,11 +19,13 @@ use crate::losses::{Gap, History, Logs, existed_at, link_gaps};
 use crate::metadata::{Metadata, Snapshot};
 use crate::position::Step;
 use crate::properties::{Definition, Properties};
+use crate::settings::Settings;
 use crate::store::{Head, Part, TableStore, Tables};
 use crate::sweep::sweep;
 use crate::table::{Source, Table};
 use crate::tracker::Tracker;
-use crate::writer::Writer;
+use crate::update::Update;
+use crate::writer::{OwnPart, Writer};
 
 /// A sweep lists all files, so it runs only this many times within the retention, or every hour.
 const SWEEPS_PER_RETENTION: u32 = 16;
@@ -42,6 +45,8 @@ pub struct Committer {
     /// The id of the marker that the store must have.
     pub(crate) marker: Option<String>,
     pub(crate) writer: Writer,
+    /// `None` below feature level 2, where an earlier release must be able to continue the table.
+    pub settings: Option<Settings>,
 }
 
 impl Committer {
@@ -58,6 +63,7 @@ impl Committer {
             history: None,
             marker: None,
             writer: Writer::default(),
+            settings: None,
         }
     }
 
@@ -84,13 +90,34 @@ impl Committer {
             self.history
                 .take_if(|_| error.reason == Reason::TableDamaged);
         })?;
-        let (mut properties, is_new) = self.properties(definition)?;
+        let (mut properties, mut is_new) = self.properties(definition)?;
+        if self.settings.is_none() && properties.upkeep.rules != Rules::Basic {
+            let what =
+                "the table needs feature level 2, which this broker does not know as finalized";
+            return Err(Error::new(
+                Reason::StateUnavailable,
+                ErrorKind::Unavailable,
+                what,
+            ));
+        }
+        let mut continued = None;
+        if let Some((store, table)) = self.table_before_restore(definition)? {
+            (properties, is_new) = (table.properties.clone(), false);
+            continued = Some(store);
+            self.table = Some(table);
+        }
         let cut = ResolvedCut::at(source.brokers, &self.topic, &At::Latest)?;
         if cut.topic_id != self.topic_id {
             return Err(StateError::UnknownTopic(self.topic.clone()).into());
         }
-        let head = self.head.as_ref().filter(|_| !is_new);
-        let own = head.and_then(|it| self.writer.own_part(&it.metadata, properties.branch));
+        let own = match self.head.as_ref().filter(|_| !is_new) {
+            Some(head) => self
+                .writer
+                .own_part(&self.store, &head.metadata, properties.branch)?,
+            None => continued
+                .as_ref()
+                .map(|_| OwnPart::of_restore(&properties.position)),
+        };
         if definition.is_log() && own.as_ref().is_some_and(|own| own.is_current) {
             let step = properties.position.step(source.brokers, &cut)?;
             self.stop_if_lost(source.brokers, &cut, &properties, &step, retention)?;
@@ -107,10 +134,20 @@ impl Committer {
         let gaps = link_gaps(&step.answers, &properties, &had_table)?;
         let has_other_gaps = properties.note_link_gaps(&gaps);
         let is_idle = step.truncated.is_empty() && step.to.has_offsets_of(&properties.position);
-        if is_idle && !has_other_gaps {
+        let is_due = self
+            .settings
+            .as_ref()
+            .is_some_and(|it| properties.upkeep.is_due(it, wall_ms()));
+        if is_idle && !has_other_gaps && !is_due {
             return self.expire(retention);
         }
-        if own.is_some() {
+        if let Some(store) = &continued {
+            tracing::info!(
+                topic = self.topic,
+                from = store.folder,
+                "the restored topic continues its table"
+            );
+        } else if own.is_some() {
             let topic = &self.topic;
             tracing::warn!(
                 topic,
@@ -127,11 +164,11 @@ impl Committer {
             );
         }
         if definition.is_log() {
+            step.missing
+                .retain(|gap| properties.upkeep.backlog == 0 || !properties.position.had_gap(gap));
             step.missing = self.losses(source.brokers, &cut, step.missing, is_new)?;
         }
-        let values = (!definition.is_log()).then(|| self.tracker.values(source.brokers, &cut));
-        let values = values.transpose()?;
-        let table = match self.table.take().filter(|_| !is_new) {
+        let mut table = match self.table.take().filter(|_| !is_new) {
             Some(table) => table,
             None => {
                 let parent = self.head.as_ref().filter(|_| !is_new);
@@ -139,32 +176,63 @@ impl Committer {
                 Table::load(&self.store, properties, snapshot)?
             }
         };
-        let parent = match own {
+        let mut parent = match own {
+            _ if is_new || table.properties.upkeep.backlog > 0 => Parent::None,
             Some(_) => Parent::Kept,
-            None if is_new => Parent::None,
             None => Parent::Head,
         };
-        let branch = self.writer.branch;
-        self.commit_snapshot(table, parent, Some(&cut), retention, |table, draft| {
-            if !step.truncated.is_empty() {
-                table.properties.truncated = draft.version;
+        if own.is_some() {
+            table.properties.forget_missing(&step.truncated);
+        }
+        table.properties.branch = self.writer.branch;
+        table.properties.note_link_gaps(&gaps);
+        let settings = self.settings.clone();
+        let mut update = Update::prepare(
+            &mut table,
+            &mut self.tracker,
+            source,
+            &cut,
+            step,
+            settings.as_ref(),
+        )?;
+        loop {
+            self.commit_snapshot(table, parent, Some(&cut), retention, |table, draft| {
+                if let Some(store) = continued.take() {
+                    table.copy_from(&store, draft)?;
+                }
+                update.apply(table, draft, source).map(|()| true)
+            })?;
+            self.tracker.is_ahead &= self.table.is_none();
+            // The snapshot of a step is replaced, so that no query can reach a part of the rows.
+            match self.table.take_if(|_| !update.is_complete()) {
+                Some(committed) => (table, parent) = (committed, Parent::None),
+                None => break,
             }
-            if own.is_some() {
-                table.properties.forget_missing(&step.truncated);
-            }
-            table.properties.branch = branch;
-            table.properties.note_link_gaps(&gaps);
-            match values {
-                Some(values) => table.set_state(draft, source, &cut, step, values)?,
-                None => table.append(draft, source, &cut, step)?,
-            }
-            Ok(true)
-        })?;
+        }
         // The merge is a snapshot of its own, so that incremental readers can skip it.
         match self.table.take_if(|_| definition.is_log()) {
             Some(table) => self.commit_snapshot(table, Parent::Head, None, retention, Table::merge),
             None => Ok(()),
         }
+    }
+
+    /// Returns the table of the topic that this one was restored from, if this one has none yet. Its
+    /// files are copied, because the other topic may still exist.
+    fn table_before_restore(&self, wanted: &Definition) -> Outcome<Option<(TableStore, Table)>> {
+        let id = self.settings.as_ref().and_then(|it| it.continues);
+        let Some(id) = id.filter(|_| self.head.is_none()) else {
+            return Ok(None);
+        };
+        let store = self.store.tables.of(&self.topic, id);
+        let Some(head) = store.head()?.filter(|it| it.backlog() == 0) else {
+            return Ok(None);
+        };
+        let properties = Properties::of(&head.metadata)?;
+        if properties.definition != *wanted || properties.lost.is_some() {
+            return Ok(None);
+        }
+        let table = Table::load(&store, properties, head.metadata.current())?;
+        Ok(Some((store, table)))
     }
 
     /// Stops a log table if the step's truncation voids rows of which it has the only copy.
@@ -272,7 +340,12 @@ impl Committer {
         retention: Duration,
         change: impl FnOnce(&mut Table, &mut Draft) -> Outcome<bool>,
     ) -> Outcome {
-        let mut draft = Draft::new(&self.store, self.version() + 1);
+        let mut draft = Draft::new(
+            &self.store,
+            self.version() + 1,
+            table.properties.upkeep.rules,
+            &self.tracker.folder,
+        );
         let prepared = change(&mut table, &mut draft).and_then(|has_changed| {
             let mut metadata = has_changed.then(|| self.next_metadata(parent));
             if let Some(metadata) = &mut metadata {

@@ -1,10 +1,13 @@
 //! The new files of a commit that is being prepared. No reader knows them before the commit.
 
+use std::path::{Path, PathBuf};
+
 use bytes::Bytes;
 use ottla_client::error::Outcome;
-use ottla_rows::DataFile;
+use ottla_rows::{DataFile, Rules};
 
-use crate::manifest::{Content, Entry, Status, encode_stats};
+use crate::manifest::{Content, Entry, Form, Status, encode_stats};
+use crate::period::Period;
 use crate::store::{Part, TableStore, new_data_path, new_path};
 
 pub(crate) struct Draft {
@@ -12,12 +15,17 @@ pub(crate) struct Draft {
     /// The version that the commit creates. It is also the snapshot's sequence number.
     pub(crate) version: i64,
     pub(crate) snapshot_id: i64,
+    /// A folder for temporary files.
+    pub(crate) scratch: PathBuf,
+    rules: Rules,
     written: Vec<(Part, String)>,
 }
 
 impl Draft {
-    pub(crate) fn new(store: &TableStore, version: i64) -> Draft {
+    pub(crate) fn new(store: &TableStore, version: i64, rules: Rules, scratch: &Path) -> Draft {
         Draft {
+            scratch: scratch.to_owned(),
+            rules,
             store: store.clone(),
             version,
             // Programs that read JSON numbers as doubles keep every digit of such an id.
@@ -26,11 +34,28 @@ impl Draft {
         }
     }
 
+    /// Returns the location of a table as a URI, as Iceberg specifies it. A table that began with a
+    /// plain path keeps it until it is rebuilt.
+    pub(crate) fn location(&self, part: Part) -> String {
+        match self.store.location(part) {
+            path if path.starts_with('/') && self.rules == Rules::Full => format!("file://{path}"),
+            location => location,
+        }
+    }
+
+    pub(crate) fn form(&self) -> Form {
+        if self.rules == Rules::Basic {
+            Form::Short
+        } else {
+            Form::Long
+        }
+    }
+
     /// Writes a file, and returns its location.
     pub(crate) fn write(&mut self, part: Part, path: &str, bytes: Bytes) -> Outcome<String> {
         self.written.push((part, path.to_owned()));
         self.store.write(part, path, bytes)?;
-        Ok(format!("{}/{path}", self.store.location(part)))
+        Ok(format!("{}/{path}", self.location(part)))
     }
 
     pub(crate) fn write_parquet(
@@ -38,6 +63,7 @@ impl Draft {
         part: Part,
         content: Content,
         file: &DataFile,
+        period: Period,
     ) -> Outcome<Entry> {
         let path = match content {
             Content::Data => new_data_path(self.version, &file.bytes),
@@ -48,6 +74,7 @@ impl Draft {
             snapshot_id: self.snapshot_id,
             sequence_number: self.version,
             content,
+            period,
             location: self.write(part, &path, file.bytes.clone())?,
             rows: file.rows,
             size_bytes: file.bytes.len() as u64,

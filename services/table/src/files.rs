@@ -3,20 +3,24 @@
 mod listing;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use ottla_client::error::Outcome;
 use ottla_rows::{self as rows, DataFile};
 use ottla_state::Offsets;
 
 use crate::draft::Draft;
-use crate::manifest::{Content, Entry, Manifest, Status};
+use crate::manifest::{Content, Entry, Manifest, NO_STATS, Status};
 use crate::metadata::Snapshot;
-use crate::store::{Part, TableStore, relative};
+use crate::period::Period;
+use crate::store::{Part, TableStore, new_data_path, relative};
 use crate::{merging, unconvertible};
 pub(crate) use listing::Listing;
 
-/// A delete file is complete when it has this many positions.
-const DELETES_PER_FILE: u64 = 2 << 20;
+/// New deletes of a data file replace an earlier delete file unless that has more than this many
+/// positions, and this many times as many. So the files are few, and a commit stays small.
+const SMALL_DELETES: u64 = 1_024;
+const DELETES_GROWTH: u64 = 4;
 
 pub(crate) struct Files {
     pub(crate) part: Part,
@@ -31,10 +35,13 @@ pub(crate) struct Files {
     pending: BTreeMap<String, Offsets>,
 }
 
+#[derive(Clone)]
 pub(crate) struct Data {
     pub(crate) entry: Entry,
+    /// See [`Entry::times_ms`].
+    pub(crate) times_ms: Option<[i64; 2]>,
     /// The records of the rows, in order. A log table does not keep them in memory.
-    records: Vec<(i32, Offsets)>,
+    pub(crate) records: Arc<[(i32, Offsets)]>,
     /// The positions of the deleted rows.
     pub(crate) deleted: Offsets,
 }
@@ -52,7 +59,7 @@ impl Data {
     /// Adds the records of the rows that are not deleted to `all`, which is indexed by partition.
     fn add_live_to(&self, all: &mut Vec<Offsets>) {
         let mut positions = 0..;
-        for (partition, offsets) in &self.records {
+        for (partition, offsets) in self.records.iter() {
             let rows = offsets.iter_from(0).zip(&mut positions);
             let live = rows.filter(|(_, position)| !self.deleted.contains(*position));
             all.resize_with(all.len().max(*partition as usize + 1), Offsets::default);
@@ -107,7 +114,7 @@ impl Files {
         all: &mut Vec<Offsets>,
     ) -> Outcome {
         for data in self.data.values_mut() {
-            let records = &mut data.records;
+            let mut records = Vec::<(i32, Offsets)>::new();
             let mut last = (0, -1);
             let mut is_valid = true;
             each_record(store, self.part, &data.entry, |partition, offset| {
@@ -123,6 +130,7 @@ impl Files {
                 let path = relative(&data.entry.location);
                 return Err(store.damaged(self.part, path, "its offsets are not in order"));
             }
+            data.records = records.into();
             data.add_live_to(all);
         }
         Ok(())
@@ -133,16 +141,23 @@ impl Files {
     }
 
     /// Writes a data file. With `is_indexed`, its rows can later be deleted by their records.
-    pub(crate) fn add(&mut self, draft: &mut Draft, file: DataFile, is_indexed: bool) -> Outcome {
-        let entry = draft.write_parquet(self.part, Content::Data, &file)?;
+    pub(crate) fn add(
+        &mut self,
+        draft: &mut Draft,
+        file: DataFile,
+        period: Period,
+        is_indexed: bool,
+    ) -> Outcome {
+        let entry = draft.write_parquet(self.part, Content::Data, &file, period)?;
         self.insert_data(entry, if is_indexed { file.offsets } else { Vec::new() });
         Ok(())
     }
 
     fn insert_data(&mut self, entry: Entry, records: Vec<(i32, Offsets)>) {
         let data = Data {
+            times_ms: entry.times_ms(),
             entry,
-            records,
+            records: records.into(),
             deleted: Offsets::default(),
         };
         self.data.insert(data.entry.location.clone(), data);
@@ -154,13 +169,50 @@ impl Files {
         Some(data)
     }
 
+    pub(crate) fn remove_if(&mut self, is_chosen: impl Fn(&Data) -> bool) -> Vec<Data> {
+        let chosen = Vec::from_iter(
+            self.data
+                .extract_if(.., |_, it| is_chosen(it))
+                .map(|it| it.1),
+        );
+        self.removed
+            .extend(chosen.iter().map(|it| it.entry.clone()));
+        chosen
+    }
+
+    /// Copies the files, which are in the folder of another topic, into that of the draft.
+    pub(crate) fn copy_from(&mut self, store: &TableStore, draft: &mut Draft) -> Outcome {
+        let part = self.part;
+        for mut data in std::mem::replace(self, Files::empty(part))
+            .data
+            .into_values()
+        {
+            let path = relative(&data.entry.location);
+            let file = store.read(part, path)?;
+            store.check_data(part, path, &file)?;
+            let location = draft.write(part, &new_data_path(draft.version, &file), file)?;
+            data.entry = Entry {
+                snapshot_id: draft.snapshot_id,
+                sequence_number: draft.version,
+                location: location.clone(),
+                ..data.entry
+            };
+            if !data.deleted.is_empty() {
+                self.pending.insert(location.clone(), data.deleted.clone());
+            }
+            self.data.insert(location, data);
+        }
+        Ok(())
+    }
+
     /// Deletes the rows of these records from a state table.
     pub(crate) fn delete_records(&mut self, records: &[Offsets]) {
         for (location, data) in &mut self.data {
             let mut first = 0;
             let mut positions = Offsets::default();
-            for (partition, offsets) in &data.records {
-                for offset in (offsets & &records[*partition as usize]).iter_from(0) {
+            for (partition, offsets) in data.records.iter() {
+                let deleted = records.get(*partition as usize).map(|it| offsets & it);
+                for offset in deleted.unwrap_or_default().iter_from(0) {
                     positions.insert((first + offsets.rank(offset)) as i64);
                 }
                 first += offsets.len();
@@ -182,15 +234,22 @@ impl Files {
             })?;
             delete_rows(&mut self.pending, location, data, &positions);
         }
-        let empty = self.data.extract_if(.., |_, data| data.live_rows() == 0);
-        self.removed.extend(empty.map(|(_, data)| data.entry));
+        self.remove_if(|data| data.live_rows() == 0);
         Ok(())
     }
 
     /// Removes the files of a state table that are mostly deleted, or small and many. It adds their
-    /// live records to `again`, which the commit must write anew.
-    pub(crate) fn remove_wasteful(&mut self, again: &mut Vec<Offsets>, file_bytes: usize) {
-        let is_sparse = |data: &Data| data.live_rows() * 2 < data.entry.rows;
+    /// live records to `again`, which the commit must write anew. `must_purge` removes all files with
+    /// a deleted row.
+    pub(crate) fn remove_wasteful(
+        &mut self,
+        again: &mut Vec<Offsets>,
+        file_bytes: usize,
+        must_purge: bool,
+    ) {
+        let is_sparse = |data: &Data| {
+            data.live_rows() * 2 < data.entry.rows || must_purge && !data.deleted.is_empty()
+        };
         let (sparse, dense): (Vec<_>, Vec<_>) = self.data.iter().partition(|it| is_sparse(it.1));
         let sizes = dense
             .into_iter()
@@ -206,12 +265,31 @@ impl Files {
     /// longer have their records. Returns false if there are too few.
     pub(crate) fn concatenate(&mut self, draft: &mut Draft, since: i64) -> Outcome<bool> {
         let fits = |data: &Data| data.deleted.is_empty() && data.entry.sequence_number > since;
-        let all = self.data.iter().filter(|(_, data)| fits(data));
-        let sizes = all.map(|(at, data)| (at, data.entry.size_bytes));
-        let chosen = merging::choose(sizes, draft.store.file_bytes());
-        if chosen.is_empty() {
-            return Ok(false);
+        let mut sizes = BTreeMap::<Period, Vec<_>>::new();
+        for (at, Data { entry, .. }) in self.data.iter().filter(|(_, data)| fits(data)) {
+            sizes
+                .entry(entry.period)
+                .or_default()
+                .push((at, entry.size_bytes));
         }
+        let file_bytes = draft.store.file_bytes();
+        let choices = sizes
+            .into_iter()
+            .map(|(period, all)| (period, merging::choose(all.into_iter(), file_bytes)));
+        let choices = Vec::from_iter(choices.filter(|it| !it.1.is_empty()));
+        let mut has_merged = false;
+        for (period, chosen) in choices {
+            has_merged |= self.concatenate_files(draft, period, &chosen)?;
+        }
+        Ok(has_merged)
+    }
+
+    fn concatenate_files(
+        &mut self,
+        draft: &mut Draft,
+        period: Period,
+        chosen: &[String],
+    ) -> Outcome<bool> {
         let read = |location: &String| {
             let store = &draft.store;
             let path = relative(location);
@@ -227,40 +305,44 @@ impl Files {
             let why = "it or a later small file has another number of rows than its manifest says";
             return Err(draft.store.damaged(self.part, relative(&chosen[0]), why));
         }
-        self.add(draft, file, false).map(|()| true)
+        self.add(draft, file, period, false).map(|()| true)
     }
 
-    /// Writes the pending deletes, together with those of delete files that are small and many.
+    /// Writes the pending deletes. A delete file covers one data file and leaves with it, because
+    /// ClickHouse misreads others, and several engines count rows by the totals of the files.
     pub(crate) fn write_deletes(&mut self, draft: &mut Draft) -> Outcome {
-        let exists = |(location, _): &(String, Offsets)| self.data.contains_key(location);
-        let unused = |_: &String, old: &mut Deletes| !old.positions.iter().any(exists);
-        let unused = self.deletes.extract_if(.., unused);
-        self.removed.extend(unused.map(|(_, old)| old.entry));
         let mut pending = std::mem::take(&mut self.pending);
-        let sizes = self
-            .deletes
-            .iter()
-            .map(|(at, it)| (at, it.entry.size_bytes));
-        let chosen = merging::choose(sizes, draft.store.file_bytes());
-        for old in chosen.iter().filter_map(|it| self.deletes.remove(it)) {
+        let mut smallest_first = Vec::from_iter(std::mem::take(&mut self.deletes));
+        smallest_first.sort_by_key(|it| it.1.entry.rows);
+        for (location, old) in smallest_first {
+            let is_outgrown =
+                |new: &Offsets| old.entry.rows <= SMALL_DELETES.max(DELETES_GROWTH * new.len());
+            if let [(data, _)] = &old.positions[..]
+                && self.data.contains_key(data)
+                && !pending.get(data).is_some_and(is_outgrown)
+            {
+                self.deletes.insert(location, old);
+                continue;
+            }
             self.removed.push(old.entry);
-            for (location, positions) in old.positions {
-                *pending.entry(location).or_default() |= &positions;
+            for (data, positions) in old.positions {
+                *pending.entry(data).or_default() |= &positions;
             }
         }
-        let mut pending = pending.into_iter().filter(exists).peekable();
-        while pending.peek().is_some() {
-            let mut positions = Vec::new();
-            let mut count = 0;
-            while let Some(next) = pending.next_if(|_| count < DELETES_PER_FILE) {
-                count += next.1.len();
-                positions.push(next);
-            }
-            let borrowed = Vec::from_iter(positions.iter().map(|(at, rows)| (&at[..], rows)));
-            let file = rows::position_deletes(&borrowed).map_err(unconvertible)?;
-            let entry = draft.write_parquet(self.part, Content::PositionDeletes, &file)?;
-            let location = entry.location.clone();
-            self.deletes.insert(location, Deletes { entry, positions });
+        for (location, positions) in pending {
+            let Some(data) = self.data.get(&location) else {
+                continue;
+            };
+            let file = rows::position_deletes(&[(&location, &positions)]).map_err(unconvertible)?;
+            let entry = draft.write_parquet(
+                self.part,
+                Content::PositionDeletes,
+                &file,
+                data.entry.period,
+            )?;
+            let positions = vec![(location, positions)];
+            self.deletes
+                .insert(entry.location.clone(), Deletes { entry, positions });
         }
         Ok(())
     }
@@ -279,7 +361,7 @@ impl Files {
                 .filter(is_new)
                 .any(|it| it.content == content)
         };
-        let deletes = adds(Content::PositionDeletes) || !self.removed.is_empty();
+        let deletes = adds(Content::PositionDeletes) || self.removed.iter().any(|it| !is_new(&it));
         match (adds(Content::Data), deletes) {
             (_, false) => "append",
             (true, true) => "overwrite",
@@ -304,6 +386,7 @@ impl Files {
         });
         let removed = self.removed.iter().map(|entry| Entry {
             status: Status::Deleted,
+            stats: NO_STATS.into(),
             snapshot_id: draft.snapshot_id,
             ..entry.clone()
         });
@@ -326,7 +409,7 @@ fn delete_rows(
 }
 
 /// Visits the partition and the offset of each row of a data file. It downloads no other column.
-fn each_record(
+pub(crate) fn each_record(
     store: &TableStore,
     part: Part,
     entry: &Entry,

@@ -8,15 +8,15 @@ use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use ottla_state::topic::RecordPosition;
+use ottla_rows::Order;
 
-const ITEM_BYTES: usize = 28;
-const BLOCK_ITEMS: usize = 128;
+const ITEM_BYTES: usize = 52;
+const BLOCK_ITEMS: usize = 64;
 /// A run is merged into the one before it unless that is more than this many times as long.
 const GROWTH: u64 = 4;
 
 /// The hash of a key, and its record.
-pub(crate) type Item = (u128, RecordPosition);
+pub(crate) type Item = (u128, Order);
 
 pub(crate) struct KeyIndex {
     folder: PathBuf,
@@ -40,7 +40,7 @@ impl KeyIndex {
     }
 
     /// Returns the records of hashes that are in ascending order.
-    pub(crate) fn get(&self, hashes: &[u128]) -> io::Result<Vec<Option<RecordPosition>>> {
+    pub(crate) fn get(&self, hashes: &[u128]) -> io::Result<Vec<Option<Order>>> {
         let mut found = vec![None; hashes.len()];
         for run in self.runs.iter().rev() {
             let mut number = 0;
@@ -58,16 +58,21 @@ impl KeyIndex {
         Ok(found)
     }
 
+    /// Returns all items, including some that later ones have replaced.
+    pub(crate) fn items(&self) -> impl Iterator<Item = io::Result<Item>> {
+        self.runs.iter().flat_map(Run::items)
+    }
+
     /// Adds items that are in ascending order. Older items may be dropped unless `is_needed`.
     pub(crate) fn put(
         &mut self,
         items: &[Item],
-        is_needed: impl Fn(RecordPosition) -> bool,
+        is_needed: impl Fn(&Order) -> bool,
     ) -> io::Result<()> {
         let mut run = Run::write(&self.folder, items.iter().copied().map(Ok))?;
         while let Some(older) = self.runs.pop_if(|older| older.len <= run.len * GROWTH) {
             let merged = merge(older.items(), run.items());
-            let needed = merged.filter(|item| item.as_ref().map_or(true, |it| is_needed(it.1)));
+            let needed = merged.filter(|item| item.as_ref().map_or(true, |it| is_needed(&it.1)));
             run = Run::write(&self.folder, needed)?;
         }
         self.runs.push(run);
@@ -87,7 +92,13 @@ impl Run {
             }
             out.write_all(&hash.to_le_bytes())?;
             out.write_all(&record.partition.to_le_bytes())?;
-            out.write_all(&record.offset.to_le_bytes())?;
+            let numbers = [
+                record.offset,
+                record.timestamp_ms,
+                record.source_ms,
+                record.source_position,
+            ];
+            out.write_all(numbers.map(i64::to_le_bytes).as_flattened())?;
             len += 1;
         }
         let file = out.into_inner()?;
@@ -102,10 +113,16 @@ impl Run {
         self.file.read_exact_at(bytes, first * ITEM_BYTES as u64)?;
         let item = |bytes: &[u8]| {
             let (hash, rest) = bytes.split_first_chunk()?;
-            let (partition, offset) = rest.split_first_chunk()?;
-            let record = RecordPosition {
+            let (partition, numbers) = rest.split_first_chunk()?;
+            let numbers = numbers.as_chunks().0.first_chunk()?;
+            let [offset, timestamp_ms, source_ms, source_position] =
+                numbers.map(i64::from_le_bytes);
+            let record = Order {
                 partition: i32::from_le_bytes(*partition),
-                offset: i64::from_le_bytes(*offset.first_chunk()?),
+                offset,
+                timestamp_ms,
+                source_ms,
+                source_position,
             };
             Some((u128::from_le_bytes(*hash), record))
         };
@@ -159,7 +176,10 @@ mod tests {
         let (mut index, mut map) = (KeyIndex::new(folder.path()), BTreeMap::new());
         for offset in 0..300 {
             let count = [0, 1, 20, 900][random.random_range(0..4)];
-            let record = RecordPosition {
+            let record = Order {
+                timestamp_ms: random.random(),
+                source_ms: random.random(),
+                source_position: random.random(),
                 partition: count,
                 offset,
             };

@@ -1,4 +1,4 @@
-//! Iceberg's table metadata in format 2, for an unpartitioned table with one branch.
+//! Iceberg's table metadata in format 2, for a table with one branch.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,8 +9,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
+use crate::period::Partitioning;
 use crate::random_uuid;
-use crate::store::{Part, metadata_path};
+use crate::store::{Part, metadata_path, without_file_scheme};
 
 /// The number of earlier metadata files that are kept, for readers that have just chosen one.
 pub(crate) const VERSIONS_KEPT: usize = 20;
@@ -27,6 +28,10 @@ pub mod summary {
     pub const AT: &str = "ottla.at";
     /// The log start offsets at the cut. It is absent if they are all 0.
     pub const START: &str = "ottla.start";
+    /// The file with the schemas of the rows.
+    pub(crate) const SCHEMAS: &str = "ottla.schemas";
+    /// It is present only in the steps of a first commit.
+    pub(crate) const BACKLOG: &str = "ottla.backlog";
     pub const ROWS: &str = "ottla.rows";
     pub const ERRORS: &str = "ottla.errors";
     pub const DATA_FILES: &str = "total-data-files";
@@ -34,6 +39,16 @@ pub mod summary {
     /// The time of the committing cluster's last owner record.
     pub(crate) const OWNER_RECORD_MS: &str = "ottla.owner.record.ms";
     pub(crate) const ERRORS_OPERATION: &str = "ottla.errors.operation";
+    /// The values of [`TOTALS`] for the errors, separated by commas.
+    pub(crate) const ERRORS_TOTALS: &str = "ottla.errors.totals";
+    pub(crate) const TOTALS: [&str; 6] = [
+        DATA_FILES,
+        SIZE_BYTES,
+        "total-records",
+        "total-delete-files",
+        "total-position-deletes",
+        "total-equality-deletes",
+    ];
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -180,6 +195,17 @@ impl Metadata {
         schema
     }
 
+    /// The table has all specs up to the highest that it has used, because a catalog numbers them in
+    /// their order.
+    pub(crate) fn set_partitioning(&mut self, by: Partitioning) {
+        self.default_spec_id = by as i32;
+        self.last_partition_id = self.last_partition_id.max(by.field_id());
+        let used = Partitioning::ALL
+            .into_iter()
+            .filter(|it| it.field_id() <= self.last_partition_id);
+        self.partition_specs = used.map(Partitioning::spec).collect();
+    }
+
     pub(crate) fn add_snapshot(&mut self, snapshot: Snapshot) {
         let snapshot_id = snapshot.snapshot_id;
         self.current_snapshot_id = snapshot_id;
@@ -231,13 +257,21 @@ impl Metadata {
         let mut errors = self.clone();
         let folder = self.location.strip_suffix(Part::Rows.folder());
         errors.location = [folder.unwrap_or_default(), Part::Errors.folder()].concat();
-        let moved = |path: &mut String| *path = path.replacen(&self.location, &errors.location, 1);
+        errors.last_partition_id = 0;
+        errors.set_partitioning(Partitioning::None);
+        let [from, to] = [&self.location, &errors.location].map(|it| without_file_scheme(it));
+        let moved = |path: &mut String| *path = path.replacen(from, to, 1);
         for snapshot in &mut errors.snapshots {
             moved(&mut snapshot.manifest_list);
             snapshot.schema_id = 0;
             let all = &mut snapshot.summary;
             let operation = all.remove(summary::ERRORS_OPERATION);
             all.retain(|key, _| key.starts_with("ottla."));
+            let totals = all.remove(summary::ERRORS_TOTALS).unwrap_or_default();
+            let totals = summary::TOTALS
+                .into_iter()
+                .zip(totals.split_terminator(','));
+            all.extend(totals.map(|(key, total)| (key.to_owned(), total.to_owned())));
             all.extend(operation.map(|it| (summary::OPERATION.to_owned(), it)));
         }
         for entry in &mut errors.metadata_log {

@@ -132,6 +132,27 @@ impl Position {
         self.0.iter().map(of).collect()
     }
 
+    pub(crate) fn ends(&self) -> Vec<i64> {
+        self.0.iter().map(|one| one.end).collect()
+    }
+
+    /// Marks the offsets from the first of these records on as unread, so that the next step has them.
+    pub(crate) fn postpone(&mut self, records: &[Offsets]) {
+        for (one, records) in self.0.iter_mut().zip(records) {
+            if let Some(first) = records.first() {
+                one.undecided.insert_range(first..one.end);
+                one.undecided = std::mem::take(&mut one.undecided).compressed();
+            }
+        }
+    }
+
+    /// Whether the log had this gap already when the position was reached.
+    pub(crate) fn had_gap(&self, (partition, offsets): &(i32, Range<i64>)) -> bool {
+        self.0
+            .get(*partition as usize)
+            .is_some_and(|one| offsets.end <= one.whole_from())
+    }
+
     pub(crate) fn starts(&self) -> Cut {
         Cut(self.0.iter().map(|one| one.start).collect())
     }

@@ -7,7 +7,7 @@ use std::ops::Range;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use ottla_client::error::Outcome;
-use ottla_rows::{Columns, Options};
+use ottla_rows::{Columns, Options, Rules};
 use ottla_state::query::{decode, encode};
 use ottla_store::owner::Branch;
 
@@ -15,6 +15,7 @@ use crate::damaged;
 use crate::losses::Gap;
 use crate::metadata::Metadata;
 use crate::position::Position;
+use crate::settings::Upkeep;
 
 const KIND: &str = "ottla.table";
 const FORMAT: &str = "ottla.table.format";
@@ -25,6 +26,7 @@ const MISSING: &str = "ottla.missing";
 const LOST: &str = "ottla.lost";
 const TRUNCATED: &str = "ottla.truncated";
 const BRANCH: &str = "ottla.branch";
+const UPKEEP: &str = "ottla.upkeep";
 /// Beyond this many ranges of missing records, a new one extends the partition's last.
 const MISSING_MAX: usize = 100;
 
@@ -70,6 +72,7 @@ pub struct Properties {
     pub lost: Option<i32>,
     /// The branch of the store's owner whose log the rows are from.
     pub branch: Branch,
+    pub upkeep: Upkeep,
 }
 
 impl Properties {
@@ -83,6 +86,7 @@ impl Properties {
             truncated: 0,
             lost: None,
             branch: Branch::FIRST,
+            upkeep: Upkeep::default(),
         }
     }
 
@@ -101,6 +105,11 @@ impl Properties {
                 truncated: get(TRUNCATED)?.parse().ok()?,
                 lost: serde_json::from_str(get(LOST)?).ok()?,
                 branch: Branch(get(BRANCH).map_or(Some(0), |it| it.parse().ok())?),
+                upkeep: get(UPKEEP)
+                    .map(|it| serde_json::from_str(it))
+                    .transpose()
+                    .ok()?
+                    .unwrap_or_default(),
             })
         };
         let why = "its properties were changed, or are those of a later release";
@@ -119,6 +128,12 @@ impl Properties {
             (LOST, serde_json::json!(self.lost).to_string()),
         ];
         let mut map = BTreeMap::from(all.map(|(key, value)| (key.to_owned(), value)));
+        if self.upkeep.rules != Rules::Basic {
+            map.insert(
+                UPKEEP.to_owned(),
+                serde_json::json!(self.upkeep).to_string(),
+            );
+        }
         if !self.branch.is_first() {
             map.insert(BRANCH.to_owned(), self.branch.to_string());
         }

@@ -35,6 +35,7 @@ use parking_lot::Mutex;
 
 use crate::catalog::Catalog;
 use crate::properties::{Definition, Properties};
+use crate::settings::Settings;
 use crate::store::{Head, Tables};
 use access::Access;
 use committing::Committing;
@@ -74,6 +75,10 @@ pub struct Topic {
     pub definition: Definition,
     pub interval: Duration,
     pub retention: Duration,
+    /// `None` below feature level 2.
+    pub settings: Option<Settings>,
+    /// Whether retention deletes the topic's records.
+    pub has_retention: bool,
     pub is_committer: bool,
 }
 
@@ -165,6 +170,9 @@ impl Shared {
     /// again, because a mount may have gone while the version was read or written.
     fn accept(&self, status: &Mutex<Status>, marker: &str, head: &Head) -> Outcome {
         self.tables.check_marker(marker)?;
+        if head.backlog() > 0 {
+            return Ok(());
+        }
         let properties = Properties::of(&head.metadata)?;
         let branch = self.host.ownership().branch;
         // The lock keeps the hold at the version that the status names.
@@ -258,6 +266,7 @@ impl Work {
         let is_overtaken = log_starts.is_some_and(|starts| status.is_overtaken(&starts));
         let deadline = status.deadline();
         self.losses.set_losses(status.losses.clone());
+        self.losses.set_remarks(status.remarks());
         if status.is_checked {
             drop(self.first_check.take());
         }

@@ -14,7 +14,7 @@ use ottla_protocol::types::TopicId;
 use ottla_store::{Store, StoreError, Threads};
 use uuid::Uuid;
 
-use crate::metadata::{Metadata, VERSIONS_KEPT};
+use crate::metadata::{Metadata, VERSIONS_KEPT, summary};
 use crate::{damaged, random_uuid};
 
 /// The largest file that is read. The writer's files are much smaller.
@@ -105,6 +105,11 @@ impl Tables {
         }
     }
 
+    /// Returns the names of the folders in the store.
+    pub fn folders(&self) -> Outcome<Vec<String>> {
+        Ok(self.store.list("", None)?)
+    }
+
     pub fn of(&self, topic: &str, id: TopicId) -> TableStore {
         // The name of a file has at most 255 bytes. A name that starts with a dot is hidden.
         let name = &topic[..topic.floor_char_boundary(200)];
@@ -118,8 +123,8 @@ impl Tables {
 /// The files of one topic's tables. Paths are relative to the folder of a [`Part`].
 #[derive(Clone)]
 pub struct TableStore {
-    tables: Tables,
-    folder: String,
+    pub(crate) tables: Tables,
+    pub folder: String,
 }
 
 /// The newest committed version of a topic's tables.
@@ -142,6 +147,15 @@ impl Head {
             version: self.version,
             table: self.metadata.table_uuid,
         }
+    }
+
+    /// Returns the number of records that the first commit has yet to convert. Engines get the table
+    /// only when that is 0.
+    pub fn backlog(&self) -> u64 {
+        let current = self.metadata.current();
+        current
+            .and_then(|it| it.get(summary::BACKLOG).parse().ok())
+            .unwrap_or(0)
     }
 
     /// Returns the location of a table's metadata file, and its content.
@@ -224,7 +238,7 @@ impl TableStore {
     pub(crate) fn check_location(&self, head: &Head) -> Outcome {
         let named = &head.metadata.location;
         let actual = self.location(Part::Rows);
-        if *named == actual {
+        if without_file_scheme(named) == actual {
             return Ok(());
         }
         let what = format!("the table in {actual} was written for the location {named}");
@@ -257,6 +271,9 @@ impl TableStore {
     /// Writes the files that follow from a commit, unless they are current: the metadata of the
     /// errors, and the hints for engines that use no catalog. Deletes the old versions.
     pub(crate) fn publish(&self, head: &Head) -> Outcome {
+        if head.backlog() > 0 {
+            return Ok(());
+        }
         let hint = Bytes::from(head.version.to_string());
         for part in [Part::Errors, Part::Rows] {
             match self.objects().get(&self.path(part, HINT), 32)? {
@@ -332,6 +349,10 @@ impl TableStore {
     fn path(&self, part: Part, path: &str) -> String {
         format!("{}/{}/{path}", self.folder, part.folder())
     }
+}
+
+pub(crate) fn without_file_scheme(location: &str) -> &str {
+    location.strip_prefix("file://").unwrap_or(location)
 }
 
 pub(crate) fn metadata_path(version: i64) -> String {

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use ottla_client::error::Outcome;
 
 use crate::files::Listing;
-use crate::metadata::{Metadata, Snapshot};
+use crate::metadata::{Metadata, Snapshot, summary};
 use crate::store::{Part, TableStore, relative, version_of};
 
 const FOLDERS: [&str; 2] = ["data", "manifests"];
@@ -57,6 +57,8 @@ pub(crate) fn sweep(
 
 fn paths(store: &TableStore, part: Part, snapshot: &Snapshot) -> Outcome<BTreeSet<String>> {
     let mut locations = vec![snapshot.manifest_list.clone()];
+    let schemas = snapshot.summary.get(summary::SCHEMAS);
+    locations.extend(schemas.filter(|_| part == Part::Rows).cloned());
     for (manifest, entries) in Listing::read(store, part, snapshot)?.0 {
         locations.push(manifest.location);
         locations.extend(entries.into_iter().map(|entry| entry.location));

@@ -1,20 +1,19 @@
-//! A topic's two tables in memory, and the snapshots that bring them to a later cut.
+//! A topic's two tables in memory, and their next snapshot.
 
 use std::collections::BTreeMap;
 
 use ottla_client::error::{Error, Outcome};
-use ottla_rows::{Columns, DataFile, Schemas, Writer};
-use ottla_state::topic::{Pages, ResolvedCut};
+use ottla_rows::{Columns, DataFile, Rules, Schemas};
+use ottla_state::topic::ResolvedCut;
 use ottla_state::{Brokers, Offsets};
 
 use crate::draft::Draft;
 use crate::files::Files;
 use crate::manifest::Content;
 use crate::metadata::{Metadata, Schema, Snapshot, summary};
-use crate::position::Step;
+use crate::period::Period;
 use crate::properties::Properties;
 use crate::store::{Part, TableStore, new_path};
-use crate::unconvertible;
 
 /// Access to a topic's records and their schemas.
 pub struct Source<'a> {
@@ -24,18 +23,30 @@ pub struct Source<'a> {
 
 pub(crate) struct Table {
     pub(crate) properties: Properties,
-    rows: Files,
-    errors: Files,
+    pub(crate) rows: Files,
+    pub(crate) errors: Files,
+    /// The file that has the columns with their history, and its content.
+    schemas: Option<(String, Columns)>,
+    /// The rules of the last snapshot.
+    rules: Rules,
     /// For a state table: the records that the tables account for, by partition.
-    values: Vec<Offsets>,
+    pub(crate) values: Vec<Offsets>,
 }
 
 impl Table {
     pub(crate) fn load(
         store: &TableStore,
-        properties: Properties,
+        mut properties: Properties,
         snapshot: Option<&Snapshot>,
     ) -> Outcome<Table> {
+        properties.columns.history.rules = properties.upkeep.rules;
+        let mut schemas = None;
+        if let Some(snapshot) = snapshot
+            && let Some(columns) = store.columns_of(snapshot)?
+        {
+            properties.columns = columns.clone();
+            schemas = Some((snapshot.get(summary::SCHEMAS).to_owned(), columns));
+        }
         let mut values = Vec::new();
         let mut load = |part| {
             let Some(snapshot) = snapshot else {
@@ -50,74 +61,30 @@ impl Table {
         Ok(Table {
             rows: load(Part::Rows)?,
             errors: load(Part::Errors)?,
+            schemas,
+            rules: properties.upkeep.rules,
             properties,
             values,
         })
     }
 
-    /// Makes a state table equal to the state that has these `values`.
-    pub(crate) fn set_state(
-        &mut self,
-        draft: &mut Draft,
-        source: &mut Source<'_>,
-        cut: &ResolvedCut,
-        step: Step,
-        mut values: Vec<Offsets>,
-    ) -> Outcome {
-        // Another writer may have added partitions.
-        let partitions = values.len();
-        values.resize_with(partitions.max(self.values.len()), Offsets::default);
-        self.values.resize_with(values.len(), Offsets::default);
-        let mut removed = Vec::new();
-        let mut added = Vec::new();
-        for ((partition, before), after) in (0..).zip(&self.values).zip(&values) {
-            // After a truncation, an offset may belong to another record than its row has.
-            // Compaction that has passed the table hides a truncation.
-            let is_truncated = step.truncated.contains_key(&partition)
-                || step.missing.iter().any(|missing| missing.0 == partition);
-            let kept = if is_truncated {
-                Offsets::default()
-            } else {
-                before & after
-            };
-            removed.push(before - &kept);
-            added.push(after - &kept);
-        }
-        for files in [&mut self.rows, &mut self.errors] {
-            files.delete_records(&removed);
-            files.remove_wasteful(&mut added, draft.store.file_bytes());
-        }
-        values.truncate(partitions);
-        added.truncate(partitions);
-        self.values = values;
-        self.properties.position = step.to;
-        self.write_rows(draft, source, cut, &added)
+    /// Copies the files from the folder of the topic that this one was restored from.
+    pub(crate) fn copy_from(&mut self, store: &TableStore, draft: &mut Draft) -> Outcome {
+        self.schemas = None;
+        self.properties.columns_since = draft.version;
+        self.rows.copy_from(store, draft)?;
+        self.errors.copy_from(store, draft)
     }
 
-    /// Adds the records of a step to a log table.
-    pub(crate) fn append(
-        &mut self,
-        draft: &mut Draft,
-        source: &mut Source<'_>,
-        cut: &ResolvedCut,
-        step: Step,
-    ) -> Outcome {
-        if !step.truncated.is_empty() {
-            self.rows.truncate(&draft.store, &step.truncated)?;
-            self.errors.truncate(&draft.store, &step.truncated)?;
+    pub(crate) fn add(&mut self, draft: &mut Draft, mut file: DataFile, period: Period) -> Outcome {
+        for (doubt, rows) in std::mem::take(&mut file.doubts) {
+            self.properties.upkeep.doubts.note(doubt, &rows);
         }
-        for (partition, offsets) in step.missing {
-            let topic = &cut.topic;
-            tracing::error!(
-                topic,
-                partition,
-                ?offsets,
-                "records were removed before the table had them"
-            );
-            self.properties.note_missing(partition, offsets);
+        let is_indexed = !self.properties.definition.is_log();
+        match file.is_errors {
+            true => self.errors.add(draft, file, Period::default(), is_indexed),
+            false => self.rows.add(draft, file, period, is_indexed),
         }
-        self.properties.position = step.to;
-        self.write_rows(draft, source, cut, &step.records)
     }
 
     /// Merges small files of a log table. Returns false if nothing has changed.
@@ -126,40 +93,15 @@ impl Table {
         Ok(self.rows.concatenate(draft, since)? | self.errors.concatenate(draft, 0)?)
     }
 
-    fn write_rows(
-        &mut self,
-        draft: &mut Draft,
-        source: &mut Source<'_>,
-        cut: &ResolvedCut,
-        records: &[Offsets],
-    ) -> Outcome {
-        let options = self.properties.definition.options();
-        let columns = self.properties.columns.clone();
-        let mut writer = Writer::new(
-            columns,
-            options,
-            &mut *source.schemas,
-            draft.store.file_bytes(),
-        );
-        let mut add = |file: DataFile| match file.is_errors {
-            true => self.errors.add(draft, file, !options.is_log),
-            false => self.rows.add(draft, file, !options.is_log),
-        };
-        let mut pages = Pages::of(cut, records);
-        while let Some(page) = pages.next(source.brokers)? {
-            page.each(|record| {
-                let complete = writer.push(page.partition, record).map_err(unconvertible)?;
-                complete.into_iter().try_for_each(&mut add)
-            })?;
+    /// Returns the path of the file with the schemas, and writes it if they have changed.
+    fn write_schemas(&mut self, draft: &mut Draft) -> Outcome<Option<String>> {
+        let columns = &self.properties.columns;
+        let is_needed =
+            columns.history.rules != Rules::Basic && !self.properties.definition.options().is_raw;
+        if is_needed && self.schemas.as_ref().is_none_or(|it| it.1 != *columns) {
+            self.schemas = Some((draft.write_columns(columns)?, columns.clone()));
         }
-        let (rest, columns) = writer.finish().map_err(unconvertible)?;
-        rest.into_iter().try_for_each(add)?;
-        if columns.iceberg_fields() != self.properties.columns.iceberg_fields() {
-            self.properties.columns_since = draft.version;
-        }
-        self.properties.columns = columns;
-        self.rows.write_deletes(draft)?;
-        self.errors.write_deletes(draft)
+        Ok(self.schemas.as_ref().map(|it| it.0.clone()))
     }
 
     /// Writes the manifests, and adds the snapshot to `metadata`. Without a cut, the snapshot only
@@ -186,9 +128,29 @@ impl Table {
                 operation(&self.errors).to_owned(),
             ),
         ];
-        let totals = self.totals().map(|(key, total)| (key, total.to_string()));
-        let all = operations.into_iter().chain(totals);
+        let counts = [(summary::ROWS, &self.rows), (summary::ERRORS, &self.errors)]
+            .map(|(key, files)| (key, files.live_rows().to_string()));
+        let of_rows = summary::TOTALS.into_iter().zip(totals(&self.rows));
+        let of_errors = (self.properties.upkeep.rules != Rules::Basic)
+            .then(|| (summary::ERRORS_TOTALS, totals(&self.errors).join(",")));
+        let all = operations
+            .into_iter()
+            .chain(counts)
+            .chain(of_rows)
+            .chain(of_errors);
         summary.extend(all.map(|(key, value)| (key.to_owned(), value)));
+        summary.extend(
+            self.write_schemas(draft)?
+                .map(|path| (summary::SCHEMAS.to_owned(), path)),
+        );
+        let upkeep = &self.properties.upkeep;
+        if std::mem::replace(&mut self.rules, upkeep.rules) == Rules::Full
+            && let Some(parent) = metadata.snapshots.last_mut()
+        {
+            parent.shorten();
+        }
+        metadata.location = draft.location(Part::Rows);
+        metadata.set_partitioning(upkeep.partitioning);
         let list = new_path("manifests", draft.version, "list.avro");
         let snapshot = Snapshot {
             snapshot_id: draft.snapshot_id,
@@ -213,6 +175,9 @@ impl Table {
             (summary::CUT, cut.offsets().to_string()),
             (summary::AT, ottla_client::cut::name(cut)),
         ];
+        if let backlog @ 1.. = self.properties.upkeep.backlog {
+            all.push((summary::BACKLOG, backlog.to_string()));
+        }
         let starts = self.properties.position.starts();
         if starts.0.iter().any(|start| *start > 0) {
             all.push((summary::START, starts.to_string()));
@@ -221,21 +186,22 @@ impl Table {
             .map(|(key, value)| (key.to_owned(), value))
             .collect()
     }
+}
 
-    fn totals(&self) -> [(&'static str, u64); 8] {
-        let of = |content| self.rows.entries().filter(move |it| it.content == content);
-        let files = |content| of(content).count() as u64;
-        let rows = |content| of(content).map(|entry| entry.rows).sum();
-        let size_bytes = self.rows.entries().map(|entry| entry.size_bytes).sum();
-        [
-            (summary::ROWS, self.rows.live_rows()),
-            (summary::ERRORS, self.errors.live_rows()),
-            (summary::DATA_FILES, files(Content::Data)),
-            (summary::SIZE_BYTES, size_bytes),
-            ("total-records", rows(Content::Data)),
-            ("total-delete-files", files(Content::PositionDeletes)),
-            ("total-position-deletes", rows(Content::PositionDeletes)),
-            ("total-equality-deletes", 0),
-        ]
-    }
+/// Returns the values of [`summary::TOTALS`].
+fn totals(all: &Files) -> [String; 6] {
+    let of = |content| all.entries().filter(move |it| it.content == content);
+    let files = |content| of(content).count() as u64;
+    let rows = |content| of(content).map(|entry| entry.rows).sum();
+    let size_bytes = all.entries().map(|entry| entry.size_bytes).sum();
+    let deletes = Content::PositionDeletes;
+    [
+        files(Content::Data),
+        size_bytes,
+        rows(Content::Data),
+        files(deletes),
+        rows(deletes),
+        0,
+    ]
+    .map(|it| it.to_string())
 }

@@ -1,53 +1,39 @@
 //! Follows a topic's state from cut to cut, and reads only the records in between.
 //!
-//! A key with records in two partitions needs the append times to decide which is last. For such a
-//! topic the brokers rebuild the state at every cut, as they do for `ottla state dump`.
+//! A key without a schema is its bytes. If such a key has records in two partitions, the brokers
+//! rebuild the state at every cut, as they do for `ottla state dump`. They do not decode keys, so
+//! for all other keys the tracker orders the records of different partitions itself.
 
-use std::io;
+mod keys;
+
 use std::path::{Path, PathBuf};
 
-use ottla_client::error::{Error, Outcome};
-use ottla_state::topic::{Pages, RecordPosition, ResolvedCut};
-use ottla_state::{Brokers, Offsets};
-use siphasher::sip128::SipHasher13;
+use ottla_client::error::Outcome;
+use ottla_rows::{Columns, Options, Rules, Scanner};
+use ottla_state::Brokers;
+use ottla_state::topic::ResolvedCut;
 
-use crate::key_index::KeyIndex;
 use crate::position::Position;
-
-/// The number of records whose keys are looked up together.
-const BATCH_RECORDS: usize = 1 << 19;
+use crate::records::Records;
+use crate::table::Source;
+use crate::unconvertible;
+use keys::{Failure, Keys};
 
 pub(crate) struct Tracker {
-    folder: PathBuf,
-    followed: Option<Followed>,
+    pub(crate) folder: PathBuf,
+    followed: Option<(Position, Rules, Keys)>,
     is_disabled: bool,
+    uses_append_times: bool,
+    /// The records have added something to the table's history that is not committed yet.
+    pub(crate) is_ahead: bool,
 }
 
-struct Followed {
-    position: Position,
-    values: Vec<Offsets>,
-    index: KeyIndex,
-    /// Its key is random, so that clients cannot construct collisions.
-    hasher: SipHasher13,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Update {
-    hash: u128,
-    record: RecordPosition,
-    is_value: bool,
-}
-
-enum Failure {
-    Query(Error),
-    Index(io::Error),
-    KeyInTwoPartitions,
-}
-
-impl<E: Into<Error>> From<E> for Failure {
-    fn from(error: E) -> Failure {
-        Failure::Query(error.into())
-    }
+#[derive(Clone, Default)]
+pub(crate) struct KeyState {
+    /// The records that have a row.
+    pub(crate) values: Records,
+    /// Those of them that have placeholders.
+    pub(crate) partial: Records,
 }
 
 impl Tracker {
@@ -57,143 +43,88 @@ impl Tracker {
             folder: folder.to_owned(),
             followed: None,
             is_disabled: false,
+            uses_append_times: false,
+            is_ahead: false,
         }
     }
 
-    /// Returns the offsets of the state's values at a cut, for each partition.
-    pub(crate) fn values(
+    pub(crate) fn restart(&mut self) {
+        self.followed = None;
+    }
+
+    /// Returns the state at a cut, and adds to `columns` what the records say about their history.
+    pub(crate) fn state(
         &mut self,
-        brokers: &mut dyn Brokers,
+        source: &mut Source<'_>,
         cut: &ResolvedCut,
-    ) -> Outcome<Vec<Offsets>> {
-        if !self.is_disabled {
-            let why = match self.follow(brokers, cut) {
-                Ok(values) => return Ok(values),
+        columns: &mut Columns,
+        options: Options,
+    ) -> Outcome<KeyState> {
+        if self.is_ahead {
+            self.restart();
+        }
+        let mut scanner = Scanner::new(columns.clone(), options, &mut *source.schemas);
+        while !self.is_disabled || scanner.decodes_keys() {
+            let why = match self.follow(source.brokers, cut, &mut scanner, options) {
+                Ok(state) => {
+                    self.is_ahead = scanner.columns().history != columns.history;
+                    *columns = std::mem::take(scanner.columns());
+                    return Ok(state);
+                }
                 Err(Failure::Query(error)) => return Err(error),
-                Err(Failure::Index(error)) => format!("the index of its keys failed: {error}"),
+                Err(Failure::Outdated) => continue,
+                Err(Failure::KeyInTwoPartitions) if scanner.decodes_keys() => {
+                    self.uses_append_times = true;
+                    continue;
+                }
                 Err(Failure::KeyInTwoPartitions) => "a key occurs in two partitions".to_owned(),
+                Err(Failure::Index(error)) => format!("the index of its keys failed: {error}"),
             };
+            if scanner.decodes_keys() {
+                return Err(unconvertible(ottla_rows::Error(why)));
+            }
             let topic = &cut.topic;
             tracing::warn!(topic, why, "each commit of this table reads the whole log");
             self.is_disabled = true;
         }
-        let state = cut.state(brokers, &[])?;
+        let state = cut.state(source.brokers, &[])?;
         let partitions = 0..cut.bases().len() as i32;
-        Ok(partitions.map(|at| state.offsets(at).clone()).collect())
+        Ok(KeyState {
+            values: partitions.map(|at| state.offsets(at).clone()).collect(),
+            partial: Records::new(),
+        })
     }
 
     fn follow(
         &mut self,
         brokers: &mut dyn Brokers,
         cut: &ResolvedCut,
-    ) -> Result<Vec<Offsets>, Failure> {
-        let step = self
-            .followed
-            .as_ref()
-            .map(|it| it.position.step(brokers, cut));
+        scanner: &mut Scanner<'_>,
+        options: Options,
+    ) -> Result<KeyState, Failure> {
+        let rules = scanner.columns().history.rules;
+        let step = self.followed.as_ref().map(|it| it.0.step(brokers, cut));
         let known = step.transpose()?.zip(self.followed.take());
-        let known = known.filter(|(step, followed)| {
+        let known = known.filter(|(step, (position, earlier_rules, _))| {
             // A new leader may still have records that its predecessor had deleted.
-            let mut starts = followed.position.starts().0.into_iter().zip(cut.bases());
+            let mut starts = position.starts().0.into_iter().zip(cut.bases());
             let has_same_past = starts.all(|(start, basis)| start <= basis.start);
-            has_same_past && step.truncated.is_empty() && step.missing.is_empty()
+            has_same_past
+                && step.truncated.is_empty()
+                && step.missing.is_empty()
+                && *earlier_rules == rules
         });
-        let (step, mut followed) = match known {
-            Some(known) => known,
-            None => (
-                Position::default().step(brokers, cut)?,
-                Followed::new(&self.folder),
-            ),
+        let (step, mut keys) = match known {
+            Some((step, (.., keys))) => (step, keys),
+            None => {
+                let mut keys = Keys::new(&self.folder);
+                keys.uses_append_times = self.uses_append_times && scanner.decodes_keys();
+                keys.has_events = options.unwrap_debezium && scanner.decodes_keys();
+                (Position::default().step(brokers, cut)?, keys)
+            }
         };
-        followed.position = step.to;
-        followed.read(brokers, cut, &step.records)?;
-        Ok(self.followed.insert(followed).values.clone())
-    }
-}
-
-impl Followed {
-    fn new(folder: &Path) -> Followed {
-        Followed {
-            position: Position::default(),
-            values: Vec::new(),
-            index: KeyIndex::new(folder),
-            hasher: SipHasher13::new_with_key(&ottla_platform::random_bytes()),
-        }
-    }
-
-    fn read(
-        &mut self,
-        brokers: &mut dyn Brokers,
-        cut: &ResolvedCut,
-        records: &[Offsets],
-    ) -> Result<(), Failure> {
-        self.values.resize_with(records.len(), Offsets::default);
-        let mut updates = Vec::new();
-        let mut pages = Pages::of(cut, records);
-        while let Some(page) = pages.next(brokers)? {
-            page.each(|record| {
-                updates.extend(record.key().map(|key| Update {
-                    hash: self.hasher.hash(key).as_u128(),
-                    record: RecordPosition {
-                        partition: page.partition,
-                        offset: record.offset.0,
-                    },
-                    is_value: record.value().is_some(),
-                }));
-                Ok::<_, Error>(())
-            })?;
-            if updates.len() >= BATCH_RECORDS {
-                self.apply(std::mem::take(&mut updates))?;
-            }
-        }
-        self.apply(updates)?;
-        for (values, basis) in self.values.iter_mut().zip(cut.bases()) {
-            *values = std::mem::take(values).from(basis.start);
-        }
-        Ok(())
-    }
-
-    fn apply(&mut self, mut updates: Vec<Update>) -> Result<(), Failure> {
-        updates.sort_unstable();
-        let mut is_scattered = false;
-        updates.dedup_by(|later, kept| {
-            let is_same_key = later.hash == kept.hash;
-            if is_same_key {
-                is_scattered |= later.record.partition != kept.record.partition;
-                *kept = *later;
-            }
-            is_same_key
-        });
-        let hashes = Vec::from_iter(updates.iter().map(|update| update.hash));
-        let earlier = self.index.get(&hashes).map_err(Failure::Index)?;
-        let starts = self.position.starts().0;
-        let exists = |record: RecordPosition| record.offset >= starts[record.partition as usize];
-        let mut items = Vec::with_capacity(updates.len());
-        let mut changes = vec![(Vec::new(), Vec::new()); self.values.len()];
-        for (update, earlier) in updates.into_iter().zip(earlier) {
-            let (removed, added) = &mut changes[update.record.partition as usize];
-            if let Some(earlier) = earlier.filter(|earlier| exists(*earlier)) {
-                is_scattered |= earlier.partition != update.record.partition;
-                // A transaction may commit after its key has been written again.
-                if earlier.offset > update.record.offset {
-                    continue;
-                }
-                removed.push(earlier.offset);
-            }
-            added.extend(update.is_value.then_some(update.record.offset));
-            items.push((update.hash, update.record));
-        }
-        if is_scattered {
-            return Err(Failure::KeyInTwoPartitions);
-        }
-        for (values, (mut removed, mut added)) in self.values.iter_mut().zip(changes) {
-            removed.sort_unstable();
-            added.sort_unstable();
-            if !removed.is_empty() {
-                *values = &*values - &Offsets::ascending(removed.into_iter());
-            }
-            *values |= &Offsets::ascending(added.into_iter());
-        }
-        self.index.put(&items, exists).map_err(Failure::Index)
+        let state = keys.read(brokers, cut, scanner, &step.records)?;
+        self.followed = Some((step.to, rules, keys));
+        Ok(state)
     }
 }

@@ -1,11 +1,12 @@
 //! Compares a snapshot of a topic's tables with the topic.
 //!
 //! The brokers rebuild the state at the snapshot's cut, without anything that the committer keeps.
+//! They do not decode keys, so where keys have schemas the whole log is read here.
 //! Every row is read from its Parquet file, and compared with what its record converts to. Records
 //! that a table has missed are in neither, so they are reported apart from the differences.
 
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
-use ottla_rows::{self as rows, Checker};
+use ottla_rows::{self as rows, Checker, NoSchemas, Rules};
 use ottla_state::topic::{Pages, RecordPosition, ResolvedCut};
 use ottla_state::{At, Brokers, Cut, Offsets, StateError};
 
@@ -15,6 +16,7 @@ use crate::metadata::{Snapshot, summary};
 use crate::properties::Properties;
 use crate::store::{Head, Part, TableStore, relative};
 use crate::table::Source;
+use crate::tracker::Tracker;
 use crate::{damaged, unconvertible};
 
 const LISTED_MAX: usize = 20;
@@ -71,6 +73,10 @@ struct Comparison<'a> {
     /// The offsets of rows whose records the topic may have removed since the snapshot.
     removed: Vec<std::ops::Range<i64>>,
     seen: Vec<Offsets>,
+    /// The table's retention may have removed the rows with earlier timestamps.
+    expired_ms: i64,
+    /// A record may lack its row because of a delete that the log no longer has.
+    may_lack_deletes: bool,
     report: Report,
 }
 
@@ -87,6 +93,31 @@ pub fn verify(
         return Err(store.stopped(partition));
     }
     let is_log = properties.definition.is_log();
+    let options = properties.definition.options();
+    let snapshot = &store.with_lists(snapshot)?;
+    let not_comparable = |why: &str, hint: &str| {
+        let what = format!("snapshot {} cannot be compared", snapshot.snapshot_id);
+        Err(
+            Error::new(Reason::CutOutsideWindow, ErrorKind::NotFound, what)
+                .why(why)
+                .hint(hint),
+        )
+    };
+    let mut columns = match store.columns_of(snapshot)? {
+        _ if head.backlog() > 0 => {
+            return not_comparable("the first commit is not complete", "wait for it");
+        }
+        Some(columns) => columns,
+        None if properties.upkeep.rules == Rules::Full && !options.is_raw => {
+            return not_comparable("the table was rebuilt after it", "verify a later snapshot");
+        }
+        None => properties.columns,
+    };
+    // With the full rules, a snapshot has every schema that its rows were made with.
+    let schemas = match columns.history.rules {
+        Rules::Full => &mut NoSchemas,
+        _ => &mut *source.schemas,
+    };
     let brokers = &mut *source.brokers;
     let unreadable = |why| damaged(&head.metadata.location, why);
     let at: At = ottla_client::cut::parse(snapshot.get(summary::AT)).map_err(unreadable)?;
@@ -94,15 +125,20 @@ pub fn verify(
     if snapshot.sequence_number < properties.truncated
         || properties.position.is_truncated(brokers, &cut)?
     {
-        let what = format!("snapshot {} cannot be compared", snapshot.snapshot_id);
-        return Err(Error::new(Reason::CutOutsideWindow, ErrorKind::NotFound, what)
-            .why("the topic's log was truncated after it, and may have other records at its offsets")
-            .hint("verify a snapshot that was committed after the truncation"));
+        return not_comparable(
+            "the topic's log was truncated after it, and may have other records at its offsets",
+            "verify a snapshot that was committed after the truncation",
+        );
     }
     let count = cut.bases().len();
     let expected = if is_log {
         let committed = cut.committed(brokers, &[])?.into_iter();
         Vec::from_iter(committed.map(|one| one.records))
+    } else if columns.decodes_keys(options) {
+        let source = &mut Source { brokers, schemas };
+        Tracker::new(&std::env::temp_dir())
+            .state(source, &cut, &mut columns, options)?
+            .values
     } else {
         let state = cut.state(brokers, &[])?;
         Vec::from_iter((0..count as i32).map(|at| state.offsets(at).clone()))
@@ -116,11 +152,15 @@ pub fn verify(
         let is_compacted = is_log || basis.is_partial;
         first..basis.start.max(if is_compacted { compacted_to } else { 0 })
     });
-    let options = properties.definition.options();
+    let has_removed = cut_positions
+        .iter()
+        .any(|it| it.bounds.log_start.max(it.bounds.compacted_to) > 0);
     let mut comparison = Comparison {
+        expired_ms: properties.upkeep.expired_ms,
+        may_lack_deletes: columns.history.has_scattered_keys && has_removed,
         removed: removed.collect(),
         brokers,
-        checker: Checker::new(properties.columns, options, &mut *source.schemas),
+        checker: Checker::new(columns, options, schemas),
         cut,
         expected,
         seen: vec![Offsets::default(); count],
@@ -240,7 +280,14 @@ impl Comparison<'_> {
         let mut pages = Pages::of(&self.cut, &Vec::from_iter(unseen));
         while let Some(page) = pages.next(self.brokers)? {
             page.each(|record| {
+                if self.expired_ms > 0
+                    && record.timestamp != -1
+                    && record.timestamp < self.expired_ms
+                {
+                    return Ok(());
+                }
                 let has_no_row = self.checker.has_no_row(record).map_err(unconvertible)?;
+                let has_no_row = has_no_row.filter(|_| !self.may_lack_deletes);
                 self.report.not_compared += u64::from(has_no_row.is_none());
                 if has_no_row == Some(false) {
                     self.report

@@ -5,11 +5,14 @@
 //! the branch of its last commit, and a table of another branch is rewritten from the log. That
 //! decision needs no clock. Times only narrow down the doubt about rows that the log has lost.
 
+use ottla_client::error::Outcome;
 use ottla_state::Cut;
 use ottla_state::query::Bounds;
 use ottla_store::owner::{Branch, Claim, Ownership};
 
 use crate::metadata::{Metadata, Snapshot, summary};
+use crate::position::Position;
+use crate::store::TableStore;
 
 /// This cluster, as the owner of the store.
 #[derive(Clone, Copy, Default)]
@@ -51,13 +54,18 @@ impl Writer {
     }
 
     /// Returns `None` if a table that was last committed in `branch` can be continued.
-    pub(crate) fn own_part(&self, metadata: &Metadata, branch: Branch) -> Option<OwnPart> {
+    pub(crate) fn own_part(
+        &self,
+        store: &TableStore,
+        metadata: &Metadata,
+        branch: Branch,
+    ) -> Outcome<Option<OwnPart>> {
         if branch == self.branch {
-            return None;
+            return Ok(None);
         }
         // A writer in a third branch has rewritten the table from a log of its own.
         let Some(claim) = self.claim.filter(|claim| claim.parent == branch) else {
-            return Some(OwnPart::default());
+            return Ok(Some(OwnPart::default()));
         };
         let is_own = |one: &&Snapshot| {
             let signed_ms = one.get(summary::OWNER_RECORD_MS).parse::<i64>();
@@ -65,18 +73,27 @@ impl Writer {
         };
         let own = metadata.history().iter().rfind(is_own);
         let is_current = own.is_some_and(|it| it.snapshot_id == metadata.current_snapshot_id);
-        let cut = |key: &str| own.and_then(|it| it.get(key).parse::<Cut>().ok());
+        let own = own.map(|it| store.with_lists(it)).transpose()?;
+        let cut = |key: &str| own.as_ref().and_then(|it| it.get(key).parse::<Cut>().ok());
         let starts = cut(summary::START).filter(|_| !is_current);
-        Some(OwnPart {
+        Ok(Some(OwnPart {
             ends: cut(summary::CUT).unwrap_or_default(),
             starts: starts.unwrap_or_default(),
             is_current,
             until_ms: Some(claim.own_until_ms),
-        })
+        }))
     }
 }
 
 impl OwnPart {
+    /// A restored topic has the records of its earlier table, but only up to the restore time.
+    pub(crate) fn of_restore(position: &Position) -> OwnPart {
+        OwnPart {
+            ends: Cut(position.ends()),
+            ..OwnPart::default()
+        }
+    }
+
     /// Returns the offset from which the rows of removed records may be the other writer's.
     pub(crate) fn in_doubt_from(&self, at: usize, log: &Bounds) -> Option<i64> {
         let was_removed_before = log.window_ms.is_some() && log.window_ms <= self.until_ms;

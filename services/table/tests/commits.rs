@@ -1,5 +1,8 @@
 //! Committers in this process, on a real broker and a fake store, with a fault at every request.
 
+mod database;
+mod migrations;
+
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,12 +14,10 @@ use ottla_client::error::Outcome;
 use ottla_client::state::Remote;
 use ottla_compat_tests::rust_client::{self as client, Producer, Record, value_record};
 use ottla_compat_tests::tier::files;
-use ottla_protocol::schema_id::{Part, SchemaId};
 use ottla_protocol::types::TopicId;
-use ottla_rows::Schemas;
-use ottla_schema::Schema;
+use ottla_rows::NoSchemas;
 use ottla_store::fake::{Fake, Fault};
-use ottla_table::{Committer, Definition, Source, Tables};
+use ottla_table::{Committer, Definition, Settings, Source, Tables};
 use ottla_testkit::broker::Broker;
 use ottla_testkit::tier::quick_or_long;
 use parking_lot::Mutex;
@@ -29,15 +30,10 @@ use crate::reader::{self, Replay};
 const PARTITIONS: i32 = 2;
 const FOREVER: Duration = Duration::from_secs(86_400);
 
-struct NoSchemas;
-
-impl Schemas for NoSchemas {
-    fn schema(&mut self, _: SchemaId, _: Part) -> Result<Option<Arc<Schema>>, ottla_rows::Error> {
-        Ok(None)
-    }
-
-    fn is_for_keys(&mut self, _: i32) -> bool {
-        false
+fn settings() -> Settings {
+    Settings {
+        delete_lag_ms: i64::MAX,
+        ..Settings::default()
     }
 }
 
@@ -49,6 +45,8 @@ struct World {
     /// The location of the tables. It has their files only after `export`.
     tables: PathBuf,
     kind: &'static str,
+    format: &'static str,
+    file_bytes: usize,
     producer: Arc<Mutex<(Producer, StdRng)>>,
 }
 
@@ -57,13 +55,20 @@ impl World {
         let broker = Broker::start_ours(|it| it.with("ottla.durability", "memory"))?;
         // The files are exported often, which takes little time in memory.
         let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?;
-        client::create_topic(broker.bootstrap(), "t", PARTITIONS, &[])?;
+        client::create_topic(
+            broker.bootstrap(),
+            "t",
+            PARTITIONS,
+            &[("retention.ms", "-1")],
+        )?;
         let producer = Producer::new(broker.bootstrap(), &[("linger.ms", "0")])?;
         let world = World {
             bootstrap: broker.bootstrap().to_owned(),
             store: Fake::immediate(&folder.path().to_string_lossy()),
             tables: folder.path().to_owned(),
             kind,
+            format: "raw",
+            file_bytes: 64 << 20,
             producer: Arc::new(Mutex::new((producer, StdRng::seed_from_u64(39)))),
         };
         Ok((world, broker, folder))
@@ -85,9 +90,17 @@ impl World {
         mut script: impl FnMut() -> Option<Fault> + Send + 'static,
     ) -> Result<Committer> {
         let store = self.store.scripted_store("committer", move |_| script());
-        let id = self.connect()?.existing_topics(&["t".to_owned()])?[0].topic_id;
-        let tables = Tables::new(store, &self.tables.to_string_lossy());
-        Ok(Committer::new(&tables, "t", TopicId(id), &self.tables))
+        let tables =
+            Tables::new(store, &self.tables.to_string_lossy()).with_file_bytes(self.file_bytes);
+        let mut committer = Committer::new(&tables, "t", self.topic_id()?, &self.tables);
+        committer.settings = Some(settings());
+        Ok(committer)
+    }
+
+    fn topic_id(&self) -> Result<TopicId> {
+        Ok(TopicId(
+            self.connect()?.existing_topics(&["t".to_owned()])?[0].topic_id,
+        ))
     }
 
     fn healthy(&self) -> Result<Committer> {
@@ -118,7 +131,7 @@ impl World {
     fn commit_without_sweep(&self, committer: &mut Committer, retention: Duration) -> Outcome {
         let definition = Definition {
             kind: self.kind.to_owned(),
-            format: "raw".to_owned(),
+            format: self.format.to_owned(),
         };
         let mut cluster = self.connect()?;
         let mut source = Source {
@@ -191,7 +204,7 @@ impl World {
         let folder = reader::folder(&self.tables)?;
         let stored = |part: &Path| [files(part, "parquet"), files(part, "avro")].concat();
         ensure!(BTreeSet::from_iter(stored(&folder.join("rows"))) == used);
-        ensure!(stored(&folder.join("errors")).len() == 1);
+        ensure!(stored(&folder.join("errors")).len() == 2);
         ensure!(files(&folder, "json").len() <= 2 * 25);
         Ok(())
     }
@@ -244,6 +257,48 @@ fn a_kill_at_any_step_of_a_commit_of_a_state_doubles_and_loses_no_row() -> Resul
 #[test]
 fn a_kill_at_any_step_of_a_commit_and_an_expiry_of_a_log_doubles_and_loses_no_row() -> Result<()> {
     kills_at_every_step("log", Duration::ZERO)
+}
+
+#[test]
+fn a_large_first_commit_survives_committers_that_never_reach_its_end() -> Result<()> {
+    for kind in ["log", "state"] {
+        let (mut world, _broker, _folder) = World::start(kind)?;
+        world.file_bytes = 16 << 10;
+        for key in 0..8_000 {
+            let record = Record {
+                key: Some(key.to_string().into()),
+                ..value_record(&[b'v'; 300])
+            };
+            world
+                .producer
+                .lock()
+                .0
+                .send("t", key % PARTITIONS, &record)?;
+        }
+        for attempt in 0.. {
+            world.change()?;
+            // A committer dies as soon as the store has two more versions.
+            let store = world.store.clone();
+            let last = format!("/v{}.metadata.json", 2 * attempt + 2);
+            let is_dead = move || store.lock().objects.keys().any(|it| it.ends_with(&last));
+            let mut committer = world.committer(move || is_dead().then_some(Fault::Fails))?;
+            let _may_fail = world.commit(&mut committer, FOREVER);
+            if committer.head().is_some_and(|it| it.backlog() == 0) {
+                ensure!(attempt >= 3);
+                break;
+            }
+            let has_hint = world
+                .store
+                .lock()
+                .objects
+                .keys()
+                .any(|it| it.contains("hint"));
+            ensure!(attempt < 6 && !has_hint);
+        }
+        world.commit(&mut world.healthy()?, FOREVER)?;
+        world.check()?;
+    }
+    Ok(())
 }
 
 /// Lets a second committer commit, expire and sweep between any two requests of the first.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::rust_client as client;
-use parquet::file::reader::SerializedFileReader;
+use parquet::file::reader::{FileReader as _, SerializedFileReader};
 use parquet::record::{Field, RowAccessor as _};
 use serde_json::Value;
 
@@ -51,8 +51,12 @@ fn avro(path: &Value) -> Result<Vec<Value>> {
     records.map(|record| Ok(record?.try_into()?)).collect()
 }
 
+/// Returns a text, or the path of a file's URI.
 pub(crate) fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
+    value
+        .as_str()
+        .unwrap_or_default()
+        .trim_start_matches("file://")
 }
 
 /// Returns a snapshot's manifest list and manifests, its data files, and its delete files.
@@ -74,35 +78,80 @@ pub(crate) fn files(snapshot: &Value) -> Result<[Vec<String>; 3]> {
     Ok(files)
 }
 
-pub(crate) fn rows(snapshot: &Value) -> Result<Vec<Row>> {
+/// Returns the rows that are not deleted, with the names and values of their columns by id.
+fn live_rows(snapshot: &Value) -> Result<Vec<BTreeMap<i32, (String, Field)>>> {
     let [_, data, deletes] = files(snapshot)?;
     let mut deleted = BTreeSet::new();
     for path in deletes {
         for row in SerializedFileReader::new(File::open(path)?)? {
             let row = row?;
-            deleted.insert((row.get_string(0)?.clone(), row.get_long(1)?));
+            deleted.insert((row.get_string(0)?.replace("file://", ""), row.get_long(1)?));
         }
     }
     let mut rows = Vec::new();
     for path in data {
-        for (position, row) in (0..).zip(SerializedFileReader::new(File::open(&path)?)?) {
-            let columns = BTreeMap::from_iter(row?.into_columns());
-            let (Field::Int(partition), Field::Long(offset)) =
-                (&columns["_kafka_partition"], &columns["_kafka_offset"])
-            else {
-                anyhow::bail!("{columns:?}");
-            };
-            let value = match columns.get("value") {
-                Some(Field::Str(text)) => Some(text.clone()),
-                _ => None,
-            };
-            if !deleted.contains(&(path.clone(), position)) {
-                rows.push((*partition, *offset, value));
+        let file = SerializedFileReader::new(File::open(&path)?)?;
+        let columns = file.metadata().file_metadata().schema().get_fields().iter();
+        let ids = Vec::from_iter(columns.map(|it| it.get_basic_info().id()));
+        for (position, row) in (0..).zip(file) {
+            if !deleted.remove(&(path.clone(), position)) {
+                rows.push(BTreeMap::from_iter(
+                    ids.iter().copied().zip(row?.into_columns()),
+                ));
             }
         }
     }
-    rows.sort();
+    ensure!(
+        deleted.is_empty(),
+        "deletes outlast their file: {deleted:?}"
+    );
+    rows.sort_by_key(|row| [1, 2].map(|id| json_of(&row[&id].1).as_i64()));
     Ok(rows)
+}
+
+pub(crate) fn rows(snapshot: &Value) -> Result<Vec<Row>> {
+    let rows = live_rows(snapshot)?.into_iter().map(|row| {
+        let named = Value::from_iter(row.values().map(|(name, it)| (name, json_of(it))));
+        let wanted = ["_kafka_partition", "_kafka_offset", "value"].map(|it| named[it].clone());
+        Ok(serde_json::from_value(wanted.to_vec().into())?)
+    });
+    rows.collect()
+}
+
+/// Returns the names of the columns that come from values, and the current rows in those columns.
+pub(crate) fn fields(tables: &Path) -> Result<(Vec<String>, Vec<Value>)> {
+    let metadata = metadata(tables)?;
+    let last = |name: &str| metadata[name].as_array().unwrap().last().unwrap();
+    let all = last("schemas")["fields"].as_array().unwrap().iter();
+    let all = all.map(|it| (text(&it["name"]), it["id"].as_i64().unwrap() as i32));
+    let columns = Vec::from_iter(all.filter(|it| it.0 != "key" && !it.0.starts_with('_')));
+    let rows = live_rows(last("snapshots"))?.into_iter().map(|row| {
+        Value::from_iter(
+            columns
+                .iter()
+                .map(|(name, id)| (*name, row.get(id).map(|it| json_of(&it.1)))),
+        )
+    });
+    Ok((
+        columns.iter().map(|it| it.0.to_owned()).collect(),
+        rows.collect(),
+    ))
+}
+
+fn json_of(field: &Field) -> Value {
+    match field {
+        Field::Null => Value::Null,
+        Field::Int(number) => (*number).into(),
+        Field::Long(number) | Field::TimestampMicros(number) => (*number).into(),
+        Field::Double(number) => (*number).into(),
+        Field::Str(text) => text.clone().into(),
+        Field::ListInternal(list) => list.elements().iter().map(json_of).collect(),
+        Field::Group(row) => row
+            .get_column_iter()
+            .map(|it| (it.0, json_of(it.1)))
+            .collect(),
+        other => other.to_string().into(),
+    }
 }
 
 pub(crate) fn current_rows(tables: &Path) -> Result<Vec<Row>> {

@@ -5,6 +5,7 @@ use ottla_client::configuration::Resource;
 
 use crate::arguments::ClientArgs;
 use crate::commands::configure::{self, Changes};
+use crate::commands::table::warn_of_retention;
 use crate::fault::Outcome;
 
 #[derive(Debug, Args)]
@@ -19,5 +20,7 @@ pub(crate) fn run(args: &ConfigArgs, client: &ClientArgs) -> Outcome {
     let mut cluster = client.connect()?;
     cluster.existing_topics(std::slice::from_ref(&args.topic))?;
     let resource = Resource::Topic(&args.topic);
-    configure::run(&resource, &args.changes, client.output, &mut cluster)
+    configure::run(&resource, &args.changes, client.output, &mut cluster)?;
+    warn_of_retention(&args.topic, &mut cluster);
+    Ok(())
 }

@@ -10,6 +10,7 @@ use serde_json::json;
 
 use crate::arguments::ClientArgs;
 use crate::commands::first_of;
+use crate::commands::table::warn_of_retention;
 use crate::fault::{Fault, Outcome};
 use crate::output::{OutputFormat, Table, log_notice};
 
@@ -46,8 +47,15 @@ pub(crate) fn run(args: &CreateArgs, client: &ClientArgs) -> Outcome {
     }
     let new = |name: &String| new_topic(name, args.partitions, args.replication_factor, &configs);
     let topics = args.topics.iter().map(new).collect::<Result<_, _>>()?;
-    let response = create_all(&mut client.connect()?, topics, args.dry_run)?;
-    report(args, client.output, &response)
+    let mut cluster = client.connect()?;
+    let response = create_all(&mut cluster, topics, args.dry_run)?;
+    report(args, client.output, &response)?;
+    if configs.iter().any(|it| it.0 == "ottla.table") {
+        args.topics
+            .iter()
+            .for_each(|topic| warn_of_retention(topic, &mut cluster));
+    }
+    Ok(())
 }
 
 /// Whether the topic is compacted and has no state window, so that its earlier states are lost.

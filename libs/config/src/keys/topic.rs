@@ -4,11 +4,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::archive::non_empty;
 use super::{inherited, why};
 use crate::key::{
     GrammarError, Key, KeyType, Value, boolean, int, list, long, split_list, text, unset,
 };
-use crate::table::TABLE_KEY;
+use crate::table::{TABLE_KEY, continued, renames};
 use crate::topic::ThrottledReplicas;
 use crate::topic::{
     CleanupPolicy, Compression, Durability, SubjectStrategy, TimestampType, Validation,
@@ -303,6 +304,30 @@ pub const TOPIC_KEYS: &[Key] = &[
     )
     .between(100, 604_800_000)
     .sets_topic(|t, v| t.table.commit_interval = duration(v)),
+    long(
+        "ottla.table.confirmed.ms",
+        "-1",
+        "The table no longer reports columns that may differ because of records up to this \
+         timestamp. `ottla table describe` shows the value to set.",
+    )
+    .at_least(-1)
+    .sets_topic(|t, v| t.table.confirmed_ms = Some(v.integer()).filter(|it| *it >= 0)),
+    text(
+        "ottla.table.continues",
+        "",
+        "Set by a restore: the id of the earlier topic of this name, with whose rows a new table \
+         begins.",
+    )
+    .grammar(|text| continued(text).map(drop))
+    .sets_topic(|t, v| t.table.continues = continued(v.text()).unwrap_or_default()),
+    long(
+        "ottla.table.delete.lag.ms",
+        "604800000",
+        "How long a deleted, replaced or expired row may stay in the files of the table's newest \
+         snapshot.",
+    )
+    .at_least(0)
+    .sets_topic(|t, v| t.table.delete_lag_ms = v.integer()),
     text(
         "ottla.table.format",
         "auto",
@@ -311,6 +336,35 @@ pub const TOPIC_KEYS: &[Key] = &[
     )
     .one_of(&["auto", "debezium", "raw"])
     .sets_topic(|t, v| t.table.format = v.text().to_owned()),
+    text(
+        "ottla.table.partition.by",
+        "none",
+        "Partitions a log table by the day or hour of the records' timestamps, in UTC. A change \
+         rebuilds the table.",
+    )
+    .one_of(&["none", "day", "hour"])
+    .sets_topic(|t, v| t.table.partition_by = v.text().to_owned()),
+    text(
+        "ottla.table.rebuild",
+        "",
+        "Set by `ottla table rebuild`: each new value rebuilds the table.",
+    )
+    .sets_topic(|t, v| t.table.rebuild = v.text().to_owned()),
+    text(
+        "ottla.table.renames",
+        "",
+        "The columns of a state table that were renamed without an alias, as OLD:NEW, separated by \
+         commas.",
+    )
+    .grammar(|text| renames(text).map(drop))
+    .sets_topic(|t, v| t.table.renames = renames(v.text()).unwrap_or_default()),
+    long(
+        "ottla.table.retention.ms",
+        "-1",
+        "The age of a record's timestamp at which its row may leave a log table; -1 for never.",
+    )
+    .at_least(-1)
+    .sets_topic(|t, v| t.table.retention_ms = Some(v.integer()).filter(|it| *it >= 0)),
     long(
         "ottla.table.snapshot.retention.ms",
         "172800000",
@@ -319,6 +373,27 @@ pub const TOPIC_KEYS: &[Key] = &[
     )
     .at_least(1000)
     .sets_topic(|t, v| t.table.snapshot_retention = duration(v)),
+    boolean(
+        "ottla.table.value.infer",
+        "false",
+        "Infer the table's columns from values that are JSON objects without a schema. A change \
+         rebuilds the table.",
+    )
+    .sets_topic(|t, v| t.table.infers_values = v.boolean()),
+    text(
+        "ottla.table.value.message",
+        "",
+        "The Protobuf message in ottla.table.value.subject; the first one if empty. A change \
+         rebuilds the table.",
+    )
+    .sets_topic(|t, v| t.table.value_message = non_empty(v)),
+    text(
+        "ottla.table.value.subject",
+        "",
+        "The subject whose newest JSON Schema or Protobuf schema gives columns to values without a \
+         schema id. A change rebuilds the table.",
+    )
+    .sets_topic(|t, v| t.table.value_subject = non_empty(v)),
     inherited("ottla.validation", "ottla.validation").sets_topic(|t, v| {
         t.validation = match v.text() {
             "strict" => Validation::Strict,

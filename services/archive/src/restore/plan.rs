@@ -83,6 +83,7 @@ impl Plan {
                 mark,
                 attached: None,
             };
+            continue_table(&mut topic, target);
             plan.fit_replicas(&mut topic, target);
             if !request.keep_retention {
                 plan.lift_retention(&mut topic, now_ms);
@@ -335,6 +336,21 @@ fn configs(topic: &SourceTopic, target: &Target) -> Configs {
             && !key.ends_with(".throttled.replicas")
     });
     configs
+}
+
+/// Lets a topic that gets its old name begin with the rows of its old table. An earlier release
+/// does not know the key.
+fn continue_table(topic: &mut TopicPlan, target: &Target) {
+    const KEY: &str = "ottla.table.continues";
+    topic.configs.remove(KEY);
+    if topic.name == topic.source.name
+        && topic.configs.contains_key("ottla.table")
+        && target.defaults.contains_key(KEY)
+    {
+        topic
+            .configs
+            .insert(KEY.to_owned(), topic.source.id.0.to_string());
+    }
 }
 
 pub(super) fn lacking(topic: &str, partition: i32, flaw: &str) -> Error {

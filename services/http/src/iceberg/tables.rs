@@ -3,20 +3,22 @@
 use std::time::Duration;
 
 use axum::Json;
-use axum::http::StatusCode;
+use axum::http::header::{ETAG, IF_NONE_MATCH};
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use ottla_broker::broker::Broker;
 use ottla_client::cluster::name_of;
-use ottla_client::error::{Error, ErrorKind};
+use ottla_client::error::{Error, ErrorKind, Outcome};
 use ottla_protocol::types::TopicId;
 use ottla_replica::assignments::topic_config;
 use ottla_security::acl::{Operation, ResourceType};
-use ottla_table::Part;
+use ottla_table::{Head, Part, Tables};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::refusal::{Refusal, Reply};
 use super::{NAMESPACE, check_namespace};
-use crate::input::Path;
+use crate::input::{Path, Query};
 use crate::problem::Answer;
 use crate::session::UserSession;
 use crate::state::run_blocking;
@@ -35,25 +37,112 @@ pub(super) async fn list(node: UserSession, path: Answer<Path<String>>) -> Reply
         // The broker answers with the topics that the user may describe.
         let visible = cluster.metadata(None, false)?.topics;
         let mut topics = Vec::from_iter(visible.iter().map(|topic| name_of(topic).to_owned()));
-        topics.retain(|topic| id_of_table(&broker, topic).is_some());
         topics.sort();
         Ok(topics)
     });
-    let topics = listed.await?.into_iter();
+    let topics = with_tables(&node, &broker, listed.await?).await.into_iter();
     let names = topics.flat_map(|topic| [topic.clone(), topic + ERRORS]);
     let identifiers = names.map(|name| json!({"namespace": [NAMESPACE], "name": name}));
     Ok(Json(json!({"identifiers": Vec::from_iter(identifiers)})))
 }
 
 pub(super) async fn exists(node: UserSession, path: TablePath) -> Reply<StatusCode> {
-    find(&node, path, Operation::Describe).map(|_| StatusCode::NO_CONTENT)
+    let (topic, ..) = find(&node, path, Operation::Describe)?;
+    match with_tables(&node, &*node.broker()?, vec![topic]).await[..] {
+        [] => Err(no_table("The topic has no table".to_owned())),
+        _ => Ok(StatusCode::NO_CONTENT),
+    }
 }
 
-pub(super) async fn load(node: UserSession, path: TablePath) -> Reply<Response> {
+/// Returns the topics that have `ottla.table` set, or that had it and still have their folder.
+/// While the store is down, it returns only the former.
+async fn with_tables(node: &UserSession, broker: &Broker, mut topics: Vec<String>) -> Vec<String> {
+    let mut folders = Vec::new();
+    if !topics
+        .iter()
+        .all(|it| table_of(broker, it).is_some_and(|it| it.1))
+    {
+        folders = of_store(node, Tables::folders).await.unwrap_or_default();
+    }
+    topics.retain(|topic| {
+        table_of(broker, topic).is_some_and(|(id, is_on)| {
+            is_on
+                || node
+                    .tables
+                    .as_ref()
+                    .is_some_and(|it| folders.contains(&it.of(topic, id).folder))
+        })
+    });
+    topics
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Snapshots {
+    #[default]
+    All,
+    Refs,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Wanted {
+    #[serde(default)]
+    snapshots: Snapshots,
+}
+
+pub(super) async fn load(
+    node: UserSession,
+    path: TablePath,
+    query: Answer<Query<Wanted>>,
+    headers: HeaderMap,
+) -> Reply<Response> {
     let (topic, id, part) = find(&node, path, Operation::Read)?;
-    let tables = node.tables.as_ref();
+    let Query(Wanted { snapshots }) = query?;
+    let is_on = table_of(&*node.broker()?, &topic).is_some_and(|it| it.1);
+    let read = move |tables: &Tables| {
+        Ok(
+            match tables.of(&topic, id).head()?.filter(|it| it.backlog() == 0) {
+                Some(head) => Ok(loaded(&head, part, snapshots, &headers)),
+                None if is_on => Err(no_table(format!("The table of {topic} has no commit yet"))),
+                None => Err(no_topic(&topic)),
+            },
+        )
+    };
+    of_store(&node, read).await?
+}
+
+fn loaded(head: &Head, part: Part, snapshots: Snapshots, headers: &HeaderMap) -> Response {
+    let tag = format!(
+        "\"{}-{}-{}\"",
+        head.metadata.table_uuid, head.version, snapshots as u8
+    );
+    let known = headers
+        .get_all(IF_NONE_MATCH)
+        .iter()
+        .filter_map(|it| it.to_str().ok());
+    let mut known = known
+        .flat_map(|it| it.split(','))
+        .map(|it| it.trim().trim_start_matches("W/"));
+    if known.any(|it| it == tag || it == "*") {
+        return (StatusCode::NOT_MODIFIED, [(ETAG, tag)]).into_response();
+    }
+    let (location, mut metadata) = head.table(part);
+    if snapshots == Snapshots::Refs {
+        let current = metadata.current_snapshot_id;
+        metadata
+            .snapshots
+            .retain(|it| it.snapshot_id == current || head.metadata.tag_of(it).is_some());
+    }
+    let answer = json!({"metadata-location": location, "metadata": metadata, "config": {}});
+    ([(ETAG, tag)], Json(answer)).into_response()
+}
+
+async fn of_store<T: Send + 'static>(
+    node: &UserSession,
+    read: impl FnOnce(&Tables) -> Outcome<T> + Send + 'static,
+) -> Reply<T> {
+    let tables = node.tables.clone();
     let tables = tables.ok_or_else(|| no_table("This node has no ottla.table.url".to_owned()))?;
-    let store = tables.of(&topic, id);
     let read = run_blocking(&node.table_reads, move || {
         // A damaged table is a fault of the store, and not of the request.
         let of_store = |error: Error| match error.kind {
@@ -63,11 +152,7 @@ pub(super) async fn load(node: UserSession, path: TablePath) -> Reply<Response> 
             },
             _ => error,
         };
-        Ok(store.head().map_err(of_store)?.map(|head| {
-            let (location, metadata) = head.table(part);
-            let answer = json!({"metadata-location": location, "metadata": metadata, "config": {}});
-            Json(answer).into_response()
-        }))
+        Ok(read(&tables).map_err(of_store)?)
     });
     let answer = tokio::time::timeout(STORE_TIMEOUT, read).await;
     let answer = answer.map_err(|_| {
@@ -75,7 +160,7 @@ pub(super) async fn load(node: UserSession, path: TablePath) -> Reply<Response> 
         let kind = "ServiceUnavailableException";
         Refusal::new(StatusCode::SERVICE_UNAVAILABLE, kind, message)
     })?;
-    answer?.ok_or_else(|| no_table(format!("The table of {topic} has no commit yet")))
+    Ok(answer?)
 }
 
 /// Checks the right first, so that a user without it does not learn whether the topic exists.
@@ -92,18 +177,20 @@ fn find(node: &UserSession, path: TablePath, right: Operation) -> Reply<(String,
     };
     node.must_be_ready()?;
     node.must_be_allowed(right, ResourceType::Topic, topic)?;
-    match id_of_table(&*node.broker()?, topic) {
-        Some(id) => Ok((topic.to_owned(), id, part)),
-        None => Err(no_table(format!("No topic {topic:?} has ottla.table set"))),
-    }
+    let (id, _) = table_of(&*node.broker()?, topic).ok_or_else(|| no_topic(topic))?;
+    Ok((topic.to_owned(), id, part))
 }
 
-/// Returns the id of a topic, if it exists and has a table.
-fn id_of_table(broker: &Broker, topic: &str) -> Option<TopicId> {
+/// Returns the id of a topic, and whether it has `ottla.table` set.
+fn table_of(broker: &Broker, topic: &str) -> Option<(TopicId, bool)> {
     let image = broker.metadata.image();
     let topic = image.topics.by_name(topic)?;
     let config = topic_config(&broker.config, &image, &topic.name);
-    config.table.kind.map(|_| topic.id)
+    Some((topic.id, config.table.kind.is_some()))
+}
+
+fn no_topic(topic: &str) -> Refusal {
+    no_table(format!("No topic {topic:?} has ottla.table set"))
 }
 
 fn no_table(message: String) -> Refusal {

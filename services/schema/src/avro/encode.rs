@@ -47,6 +47,13 @@ impl<'a> Encoder<'a> {
         }
     }
 
+    /// Encodes a field's default with a small budget, because this is done for every field.
+    pub(super) fn small_default(avro: &'a Avro, field: &Field) -> Option<Vec<u8>> {
+        let mut encoder = Encoder::new(avro, 0);
+        encoder.budget = 64 << 10;
+        encoder.default_of(field, 0).ok().map(|()| encoder.bytes)
+    }
+
     fn spend(&mut self, cost: usize) -> Result<(), PathError> {
         self.budget = self.budget.saturating_sub(cost);
         match self.budget {

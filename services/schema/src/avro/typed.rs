@@ -1,11 +1,12 @@
 //! The shape of an Avro schema, and the decoding of its records into cells.
 
 use super::decode::Decoder;
-use super::{Avro, Id, Kind, Logical, PathError, Record, Type};
+use super::encode::Encoder;
+use super::{Avro, Field, Id, Kind, Logical, PathError, Record, Type};
 use crate::Invalid;
 use crate::tree::Tree;
 use crate::typed::leaf::{CONNECT_DECIMAL, CONNECT_PRECISION, Compound, Leaf};
-use crate::typed::{Cell, Expansion, Identity, Member, Primitive, Shape, Values};
+use crate::typed::{Cell, Datum, Expansion, Identity, Member, Primitive, Shape, Values};
 
 pub(crate) enum Read {
     Null,
@@ -101,10 +102,9 @@ impl Avro {
                     let (shape, read) = self.plan_type(*id, expansion);
                     let aliases = branch.aliases.iter();
                     members.push(Member {
-                        name: branch.name.simple.clone(),
                         identity: Identity::Name(branch.name.to_string()),
                         aliases: aliases.map(|it| Identity::Name(it.to_string())).collect(),
-                        shape,
+                        ..Member::named(&branch.name.simple, shape)
                     });
                     Some((members.len() - 1, read))
                 });
@@ -127,6 +127,8 @@ impl Avro {
             let (shape, read) = self.plan_type(field.of, expansion);
             members.push(Member {
                 aliases: field.aliases.iter().cloned().map(Identity::Name).collect(),
+                default: self.default_of(field, &shape, &read).unwrap_or_default(),
+                logical: self.logical_name(field.of),
                 ..Member::named(&field.name, shape)
             });
             reads.push((field.name.clone(), read));
@@ -134,6 +136,23 @@ impl Avro {
         let compound = Compound::of(&one.name.to_string(), &members, None);
         let shape = compound.map_or(Shape::Struct(members), Compound::shape);
         (!reads.is_empty()).then_some((shape, Read::Record(reads, compound)))
+    }
+
+    fn default_of(&self, field: &Field, shape: &Shape, read: &Read) -> Option<Datum> {
+        field.default.as_ref().filter(|it| **it != Tree::Null)?;
+        let bytes = Encoder::small_default(self, field)?;
+        let mut values = Values::default();
+        values.clear(bytes.len());
+        let cell = Decoder::new(&self.types, &bytes).cell(read, &mut values);
+        Some(Datum::of(shape, cell.ok()?, &values))
+    }
+
+    fn logical_name(&self, id: Id) -> Option<String> {
+        let id = match &self.types[id].kind {
+            Kind::Union(union) => self.not_null(&union.branches).next()?,
+            _ => id,
+        };
+        self.types[id].meaning.clone()
     }
 
     pub(crate) fn read(

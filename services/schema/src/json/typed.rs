@@ -8,7 +8,7 @@ use super::Json;
 use super::graph::{At, ROOT};
 use super::values::Types;
 use crate::tree::Tree;
-use crate::typed::documents::{Planned, leaf, list, map, object};
+use crate::typed::documents::{Planned, annotate, leaf, list, map, object};
 use crate::typed::leaf::{CONNECT_DECIMAL, CONNECT_PRECISION, Leaf};
 use crate::typed::{Expansion, Primitive};
 
@@ -25,13 +25,20 @@ pub(super) struct Hints {
     index: Option<i64>,
     precision: Option<i64>,
     scale: Option<i64>,
+    default: Option<Tree>,
 }
 
 impl Hints {
     pub(super) fn of(schema: &Value) -> Option<Box<Hints>> {
         let text = |word| schema[word].as_str().map(str::to_owned);
         let parameter = |name| schema["connect.parameters"][name].as_str()?.parse().ok();
-        let words = ["format", "title", "connect.type", "connect.index"];
+        let words = [
+            "format",
+            "title",
+            "connect.type",
+            "connect.index",
+            "default",
+        ];
         words.iter().find_map(|word| schema.get(word))?;
         Some(Box::new(Hints {
             format: text("format"),
@@ -40,6 +47,9 @@ impl Hints {
             index: schema["connect.index"].as_i64(),
             precision: parameter(CONNECT_PRECISION),
             scale: parameter("scale"),
+            default: schema
+                .get("default")
+                .and_then(|it| Tree::parse(&it.to_string()).ok()),
         }))
     }
 }
@@ -138,11 +148,18 @@ fn nested(
     let is_object = types == Types::OBJECT || types == Types::default().without(Types::NULL);
     if let Some(first) = having("properties").filter(|_| is_object) {
         return expansion.within(first.id, |expansion| {
-            let all = properties(parts, orders).into_iter();
-            object(
-                title,
-                all.map(|(name, at)| (name, plan(at, orders, expansion))),
-            )
+            let all = properties(parts, orders);
+            let members = all
+                .iter()
+                .map(|&(name, at)| (name, plan(at, orders, expansion)));
+            let mut planned = object(title, members)?;
+            let annotations = all.iter().map(|&(name, at)| {
+                let mut parts = parts_of(at).into_iter();
+                let default = parts.find_map(|it| it.node().hints.as_ref()?.default.as_ref());
+                (name, default, None)
+            });
+            annotate(&mut planned, annotations);
+            Some(planned)
         });
     }
     let (word, wrap): (_, fn(_) -> _) = match types {

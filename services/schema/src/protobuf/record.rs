@@ -104,6 +104,10 @@ pub(super) fn encode(
             ))
         })?;
     complete(&message)?;
+    Ok([encoded_indexes(&chosen), message.encode_to_vec()].concat())
+}
+
+pub(super) fn encoded_indexes(chosen: &MessageDescriptor) -> Vec<u8> {
     // A descriptor path alternates between field numbers and indexes.
     let mut indexes: Vec<u64> = chosen.path().chunks(2).map(|step| step[1] as u64).collect();
     if indexes == [0] {
@@ -113,11 +117,13 @@ pub(super) fn encode(
     for number in [indexes.len() as u64].into_iter().chain(indexes) {
         encode_varint(number * 2, &mut record);
     }
-    record.extend(message.encode_to_vec());
-    Ok(record)
+    record
 }
 
-fn named(file: &FileDescriptor, name: Option<&str>) -> Result<MessageDescriptor, Invalid> {
+pub(super) fn named(
+    file: &FileDescriptor,
+    name: Option<&str>,
+) -> Result<MessageDescriptor, Invalid> {
     let Some(first) = file.messages().next() else {
         return refuse("the schema declares no message");
     };

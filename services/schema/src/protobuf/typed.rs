@@ -102,6 +102,12 @@ impl Messages {
     }
 }
 
+impl Protobuf {
+    pub(crate) fn indexes_of(&self, message: Option<&str>) -> Result<Vec<u8>, Invalid> {
+        record::named(&self.file, message).map(|it| record::encoded_indexes(&it))
+    }
+}
+
 type Planned = (Shape, Read);
 
 fn plan_message(
@@ -140,10 +146,9 @@ fn plan_fields(
             read,
         });
         members.push(Member {
-            name: field.name().to_owned(),
             identity: Identity::Number(message.name().to_owned(), field.number()),
             aliases: vec![Identity::Name(field.name().to_owned())],
-            shape,
+            ..Member::named(field.name(), shape)
         });
     }
     fields.sort_unstable_by_key(|field| field.number);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::documents::{Planned, Read, leaf, list, map, object};
+use super::documents::{Planned, Read, annotate, leaf, list, map, object};
 use super::leaf::{CONNECT_DECIMAL, CONNECT_PRECISION, Leaf};
 use super::{Cell, Expansion, Primitive, Shape, Values};
 use crate::Invalid;
@@ -91,9 +91,14 @@ fn nested(schema: &Tree, expansion: &mut Expansion<*const Tree>) -> Option<Plann
         }
         "struct" => {
             let fields = schema.get("fields")?.as_array()?.iter();
+            let annotations = fields.clone().filter_map(|one| {
+                Some((text(one, "field")?, one.get("default"), text(one, "name")))
+            });
             let planned =
                 fields.filter_map(|one| Some((text(one, "field")?, plan(one, expansion))));
-            object(text(schema, "name"), planned)
+            let mut planned = object(text(schema, "name"), planned)?;
+            annotate(&mut planned, annotations);
+            Some(planned)
         }
         _ => None,
     }

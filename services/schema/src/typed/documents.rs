@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use base64::prelude::{BASE64_STANDARD, Engine};
 
 use super::leaf::{Compound, Leaf};
-use super::{Cell, Member, Primitive, Shape, Values};
+use super::{Cell, Datum, Member, Primitive, Shape, Values};
 use crate::Invalid;
 use crate::avro::{PathError, brief};
 use crate::tree::Tree;
@@ -53,10 +53,34 @@ pub(crate) fn object<'a>(
     (!reads.is_empty()).then_some((shape, Read::Struct(reads, compound)))
 }
 
+/// Sets the defaults and the logical types of a planned object's members.
+pub(crate) fn annotate<'a>(
+    (shape, read): &mut Planned,
+    annotations: impl Iterator<Item = (&'a str, Option<&'a Tree>, Option<&'a str>)>,
+) {
+    let (Shape::Struct(members), Read::Struct(reads, _)) = (shape, read) else {
+        return;
+    };
+    let mut values = Values::default();
+    for (name, default, logical) in annotations {
+        if let Some((place, read)) = reads.get(name) {
+            values.clear(0);
+            let cell = default.and_then(|tree| read.tree(tree, &mut values).ok());
+            let member = &mut members[*place];
+            member.default = Datum::of(&member.shape, cell.unwrap_or(Cell::Null), &values);
+            member.logical = logical.map(str::to_owned);
+        }
+    }
+}
+
 impl Read {
     pub(crate) fn text(&self, json: &[u8], values: &mut Values) -> Result<Cell, Invalid> {
         let text = str::from_utf8(json).map_err(|error| Invalid(format!("not JSON: {error}")))?;
-        let cell = self.value(&Tree::parse(text)?, values)?;
+        self.tree(&Tree::parse(text)?, values)
+    }
+
+    pub(crate) fn tree(&self, tree: &Tree, values: &mut Values) -> Result<Cell, Invalid> {
+        let cell = self.value(tree, values)?;
         values.check_size()?;
         Ok(cell)
     }
@@ -73,7 +97,10 @@ impl Read {
                         values.leave(Some(name), entry.to_string());
                         continue;
                     };
-                    let cell = values.at(name, |values| read.value(entry, values))?;
+                    let cell = values.at(name, |values| {
+                        read.value(entry, values)
+                            .or_else(|error| values.unfit(entry.to_string(), error))
+                    })?;
                     values.set(first + place, cell);
                 }
                 let cell = Cell::Struct(first as u32);

@@ -5,7 +5,7 @@ use jiff::civil::{Date, DateTime};
 use jiff::tz::Offset;
 use jiff::{SignedDuration, Timestamp};
 
-use super::{Cell, Member, Primitive, Shape, Values};
+use super::{Cell, Member, Primitive, Shape, Tolerance, Values};
 use crate::avro::decimal::{Decimal, MAX_LENGTH};
 use crate::avro::{PathError, brief};
 use crate::tree::Quoted;
@@ -14,6 +14,8 @@ pub(crate) const CONNECT_DECIMAL: &str = "org.apache.kafka.connect.data.Decimal"
 pub(crate) const CONNECT_PRECISION: &str = "connect.decimal.precision";
 const MAX_PRECISION: u8 = 38;
 const DAY_MICROS: i64 = 86_400_000_000;
+/// Debezium sends infinite dates and timestamps as numbers that are further from 1970 than this.
+const FINITE_DAYS: i64 = 100_000_000;
 
 /// A primitive, and the form that its values have in a record.
 #[derive(Clone, Copy)]
@@ -114,13 +116,29 @@ impl Leaf {
             }
             _ => Some(number),
         };
+        let is_portable = values.tolerance == Tolerance::Portable;
         let fits = |number: &i64| match self.of {
+            Primitive::Date if is_portable => (-FINITE_DAYS..FINITE_DAYS).contains(number),
+            Primitive::Timestamp | Primitive::TimestampTz if is_portable => {
+                number.unsigned_abs() < (FINITE_DAYS * DAY_MICROS) as u64
+            }
+            Primitive::Time if is_portable => true,
             Primitive::Int | Primitive::Date => i32::try_from(*number).is_ok(),
             Primitive::Time => (0..DAY_MICROS).contains(number),
             _ => true,
         };
-        let converted = converted.filter(fits).map(Cell::Integer);
-        converted.ok_or_else(|| self.out_of_range(&number.to_string()))
+        match converted.filter(fits) {
+            Some(number) => Ok(Cell::Integer(number)),
+            // No encoder writes this, so the bytes are not of this schema.
+            None if self.of == Primitive::Int => Err(self.out_of_range(&number.to_string())),
+            None => self.unfit(number.to_string(), values),
+        }
+    }
+
+    #[cold]
+    fn unfit(self, json: String, values: &mut Values) -> Result<Cell, PathError> {
+        let error = self.out_of_range(&json);
+        values.unfit(json, error)
     }
 
     #[cold]
@@ -138,7 +156,7 @@ impl Leaf {
                 let fits = |number: &i128| number.unsigned_abs() < 10_u128.pow(precision.into());
                 match signed(bytes).filter(fits) {
                     Some(unscaled) => Ok(values.put_decimal(unscaled)),
-                    None => Err(self.out_of_range(&digits(bytes, scale.into())?)),
+                    None => self.unfit(digits(bytes, scale.into())?, values),
                 }
             }
             _ => Ok(values.put(bytes)),
@@ -161,7 +179,7 @@ impl Leaf {
                 .map(|number| self.integer(number, values))
                 .transpose()?,
         };
-        cell.ok_or_else(|| self.out_of_range(number))
+        cell.map_or_else(|| self.unfit(number.to_owned(), values), Ok)
     }
 
     /// Converts a string. Dates and times are in the form of RFC 3339.
@@ -169,7 +187,9 @@ impl Leaf {
     pub(crate) fn text(self, text: &str, values: &mut Values) -> Result<Cell, PathError> {
         match self.of {
             Primitive::String => Ok(values.put(text.as_bytes())),
-            _ => self.time(text, values),
+            _ => self
+                .time(text, values)
+                .or_else(|error| values.unfit(Quoted(text).to_string(), error)),
         }
     }
 
@@ -296,8 +316,14 @@ impl Compound {
                     let day = day.try_into().ok()?;
                     Date::new(year.try_into().ok()?, month, day).ok()
                 };
-                let wrong = || format!("{year}-{month}-{day} is not a date").into();
-                return date().map(days).ok_or_else(wrong);
+                let unfit = || {
+                    let text = format!("{year}-{month}-{day}");
+                    values.unfit(
+                        format!("\"{text}\""),
+                        format!("{text} is not a date").into(),
+                    )
+                };
+                return date().map(days).map_or_else(unfit, Ok);
             }
             Compound::Timestamp => {
                 let nanos = number(0) * 1_000_000_000 + number(1);
@@ -312,8 +338,9 @@ impl Compound {
             values.leave(None, nanos.to_string());
         }
         let leaf = Leaf::from(primitive);
-        let micros = i64::try_from(nanos.div_euclid(1_000));
-        let micros = micros.map_err(|_| leaf.out_of_range(&format!("{nanos} ns")))?;
-        leaf.integer(micros, values)
+        match i64::try_from(nanos.div_euclid(1_000)) {
+            Ok(micros) => leaf.integer(micros, values),
+            Err(_) => values.unfit(nanos.to_string(), leaf.out_of_range(&format!("{nanos} ns"))),
+        }
     }
 }

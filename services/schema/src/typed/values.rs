@@ -28,14 +28,29 @@ impl Cell {
     pub const NO_ITEMS: Cell = Cell::Items(NONE, NONE);
 }
 
+/// What becomes of a single value that its type cannot hold.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Tolerance {
+    /// The whole record is invalid.
+    #[default]
+    None,
+    /// The cell is null, and the value is unmapped data.
+    Null,
+    /// Like `Null`, also for the numbers that stand for infinite dates and timestamps. A time may
+    /// be outside the day, because the caller stores it as text.
+    Portable,
+}
+
 #[derive(Default)]
 pub struct Values {
+    pub tolerance: Tolerance,
     /// An item takes one slot that refers to the next item, and then one slot, or two in a map.
     slots: Vec<Cell>,
     bytes: Vec<u8>,
     items: usize,
-    /// The paths and JSON texts of the data for which the shape has no place.
-    unmapped: Vec<(String, String)>,
+    /// The paths and JSON texts of the data for which the shape has no place, with true for
+    /// the value of a cell that was set to null.
+    unmapped: Vec<(String, String, bool)>,
     unmapped_bytes: usize,
     max_bytes: usize,
     sorted_keys: Vec<usize>,
@@ -188,7 +203,7 @@ impl Values {
     /// Notes JSON text that the current value has no place for. `step` is a member's name.
     pub(crate) fn leave(&mut self, step: Option<&str>, json: String) {
         self.unmapped_bytes += json.len() + size_of::<(String, String)>();
-        self.unmapped.push((String::new(), json));
+        self.unmapped.push((String::new(), json, false));
         if let Some(step) = step {
             self.prefix_paths(self.unmapped.len() - 1, step);
         }
@@ -233,7 +248,7 @@ impl Values {
     fn prefix_paths(&mut self, from: usize, step: &str) {
         let step = crate::truncated(step, 1_000);
         let step = format!("/{}", step.replace('~', "~0").replace('/', "~1"));
-        for (path, _) in &mut self.unmapped[from..] {
+        for (path, ..) in &mut self.unmapped[from..] {
             // The caller then fails on the size, and the paths must not grow further before that.
             if self.unmapped_bytes > self.max_bytes {
                 return;
@@ -241,6 +256,26 @@ impl Values {
             self.unmapped_bytes += step.len();
             path.insert_str(0, &step);
         }
+    }
+
+    /// Returns the cell for a value that its type cannot hold, or else `error`.
+    #[cold]
+    pub(crate) fn unfit(&mut self, json: String, error: PathError) -> Result<Cell, PathError> {
+        if self.tolerance == Tolerance::None {
+            return Err(error);
+        }
+        self.unmapped_bytes += json.len() + size_of::<(String, String)>();
+        self.unmapped.push((String::new(), json, true));
+        self.check_size().map(|()| Cell::Null)
+    }
+
+    /// Returns the paths of the cells that are null because their values did not fit.
+    pub fn unfit_paths(&self) -> impl Iterator<Item = &str> {
+        self.unmapped.iter().filter(|it| it.2).map(|it| &it.0[..])
+    }
+
+    pub fn retain_unmapped(&mut self, is_wanted: impl Fn(&str) -> bool) {
+        self.unmapped.retain(|it| is_wanted(&it.0));
     }
 
     pub(crate) fn unmapped_count(&self) -> usize {
@@ -257,7 +292,7 @@ impl Values {
             return Cell::Null;
         }
         let mut text = String::new();
-        for (path, json) in &self.unmapped {
+        for (path, json, _) in &self.unmapped {
             let mark = if text.is_empty() { '{' } else { ',' };
             let _ = write!(text, "{mark}{}:{json}", Quoted(path));
         }

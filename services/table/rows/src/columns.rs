@@ -1,13 +1,19 @@
-//! The columns of a table: the union of all schema versions that its records have used.
+//! The columns of a table, and the fields of the schemas that feed them.
 
 mod evolve;
+mod follow;
 
 use ottla_schema::typed::{Identity, Member, Primitive, Shape};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::History;
+pub(crate) use evolve::can_share_column;
+pub(crate) use follow::has_field_named_key;
+
 pub(crate) const PARTITION_ID: i32 = 1;
 pub(crate) const OFFSET_ID: i32 = 2;
+pub const TIMESTAMP_ID: i32 = 3;
 
 /// The names of the columns that do not come from a field. Iceberg reserves `_partition`.
 pub(crate) mod names {
@@ -20,6 +26,8 @@ pub(crate) mod names {
     pub(crate) const OPERATION: &str = "_debezium_op";
     pub(crate) const SOURCE_TIME: &str = "_debezium_timestamp";
     pub(crate) const KEY: &str = "key";
+    /// The record's key, if the database has a column named `key`.
+    pub(crate) const DISPLACED_KEY: &str = "_kafka_key";
     pub(crate) const KEY_BYTES: &str = "key_bytes";
     pub(crate) const VALUE: &str = "value";
     pub(crate) const VALUE_BYTES: &str = "value_bytes";
@@ -30,8 +38,8 @@ pub(crate) mod names {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Columns {
     pub(crate) root: Fields,
-    last_id: i32,
-    /// Increases whenever a column is added or promoted.
+    pub(crate) last_id: i32,
+    /// Increases whenever a column is added, promoted, moved or removed.
     pub(crate) version: u32,
     /// The table has rows whose values had a schema.
     pub(crate) has_typed_values: bool,
@@ -42,6 +50,9 @@ pub struct Columns {
     pub(crate) has_typed_keys: bool,
     /// The values so far, until there are enough of them to decide `has_plain_values` for good.
     pub(crate) tally: Option<Tally>,
+    /// It is large and seldom changes, so it is stored apart.
+    #[serde(skip)]
+    pub history: History,
 }
 
 /// The numbers of values with and without a schema.
@@ -55,8 +66,8 @@ pub(crate) struct Tally {
 pub(crate) struct Fields {
     pub(crate) columns: Vec<Column>,
     /// The ids of the columns that fields feed. A field takes its first link that fits. Links are
-    /// only appended, so a schema feeds the same columns for the life of the table.
-    links: Vec<(Identity, i32)>,
+    /// only appended, so a schema feeds the same columns as long as they exist.
+    pub(crate) links: Vec<(Identity, i32)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -143,6 +154,23 @@ impl Columns {
 }
 
 impl Fields {
+    pub(crate) fn column(&self, id: i32) -> Option<&Column> {
+        self.columns.iter().find(|column| column.id == id)
+    }
+
+    /// Counts nested columns too.
+    fn count(&self) -> i32 {
+        fn within(column: &Column) -> i32 {
+            1 + match &column.kind {
+                Kind::Primitive(_) => 0,
+                Kind::Struct(fields) => fields.count(),
+                Kind::List(element) => within(element),
+                Kind::Map(_, value) => 1 + within(value),
+            }
+        }
+        self.columns.iter().map(within).sum()
+    }
+
     fn iceberg(&self) -> Value {
         let field = |column: &Column| {
             json!({

@@ -1,16 +1,17 @@
 //! Finds the schema of a key or a value, and decodes it.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_protocol::record::{Record, RecordRef};
 use ottla_protocol::schema_id::{Part, SchemaId};
 use ottla_protocol::types::Offset;
-use ottla_schema::Invalid;
-use ottla_schema::typed::{Cell, ConnectReader, Reader, Shape, Values};
+use ottla_schema::typed::{Cell, ConnectReader, InferringReader, Reader, Shape, Values};
+use ottla_schema::{Format, Invalid};
 
-use crate::{Error, Options, Schemas};
+use crate::kept::{Found, NAMED, works_without_id};
+use crate::{Error, History, Options, Rules, Schemas};
 
 /// Each cache is emptied when it has this many entries.
 const MAX_READERS: usize = 256;
@@ -81,39 +82,87 @@ pub(crate) enum Decoded {
     },
 }
 
+/// An id, and the generation of the registry in which a record uses it.
+type Reference = (SchemaId, usize);
+
+struct Known {
+    reader: Reader,
+    found: Found,
+    /// The name of the record type without its namespace. Protobuf has it in its members.
+    name: String,
+    /// What a value without an id lacks before its bytes.
+    prefix: Vec<u8>,
+}
+
 pub(crate) struct Decoder<'a> {
     schemas: &'a mut dyn Schemas,
-    options: Options,
-    /// The readers and the unknown ids, for each [`Part`].
-    readers: [HashMap<SchemaId, Reader>; 2],
-    unknown: [HashSet<SchemaId>; 2],
-    for_keys: BTreeMap<i32, bool>,
+    is_raw: bool,
+    pub(crate) reads_embedded: bool,
+    /// The schemas, and the reasons why others cannot be used, for each [`Part`].
+    known: [BTreeMap<Reference, Known>; 2],
+    unknown: [BTreeMap<Reference, &'static str>; 2],
+    /// The schemas of the last key and value, unless they were embedded or inferred.
+    last: [Option<Reference>; 2],
     connect: ConnectReader,
+    pub(crate) inferring: InferringReader,
+    /// Whether the shape of the last value was inferred.
+    pub(crate) is_inferred: bool,
 }
 
 impl<'a> Decoder<'a> {
-    pub(crate) fn new(options: Options, schemas: &'a mut dyn Schemas) -> Decoder<'a> {
+    pub(crate) fn new(options: Options, rules: Rules, schemas: &'a mut dyn Schemas) -> Decoder<'a> {
         Decoder {
             schemas,
-            options,
-            readers: Default::default(),
+            is_raw: options.is_raw,
+            reads_embedded: options.unwrap_debezium || rules == Rules::Full,
+            known: Default::default(),
             unknown: Default::default(),
-            for_keys: BTreeMap::new(),
+            last: [None; 2],
             connect: ConnectReader::default(),
+            inferring: InferringReader::default(),
+            is_inferred: false,
         }
+    }
+
+    fn last(&self, part: Part) -> Option<(SchemaId, &Known)> {
+        let reference = self.last[part as usize]?;
+        Some((reference.0, self.known[part as usize].get(&reference)?))
+    }
+
+    /// Returns the id and the name of the last key's schema.
+    pub(crate) fn key_schema(&self) -> (Option<SchemaId>, &str) {
+        self.last(Part::Key)
+            .map_or((None, ""), |(id, known)| (Some(id), &known.name))
+    }
+
+    /// Returns the rank and the name of the last value's schema. A newer schema has a higher rank.
+    pub(crate) fn value_schema(&self) -> (Option<u64>, String) {
+        let Some((id, known)) = self.last(Part::Value) else {
+            return (None, String::new());
+        };
+        let rank = match id {
+            SchemaId::Number(number) => {
+                Some((known.found.since_generation as u64) << 32 | number as u64)
+            }
+            SchemaId::Guid(_) => None,
+        };
+        (rank, known.name.clone())
     }
 
     pub(crate) fn decode(
         &mut self,
         part: Part,
         input: &Input<'_>,
+        history: &mut History,
         values: &mut Values,
     ) -> Result<Decoded, Error> {
         let bytes = match part {
             Part::Key => input.key,
             Part::Value => input.value,
         };
-        let Some(bytes) = bytes.filter(|_| !self.options.is_raw) else {
+        self.last[part as usize] = None;
+        self.is_inferred &= part == Part::Key;
+        let Some(bytes) = bytes.filter(|_| !self.is_raw) else {
             return Ok(Decoded::Plain);
         };
         let mut headers = input.headers.iter();
@@ -122,26 +171,53 @@ impl<'a> Decoder<'a> {
         let (id, rest) = match SchemaId::split(header.unwrap_or(bytes)) {
             // Every small eight-byte integer starts like id 0.
             None | Some((SchemaId::Number(..=0), _)) => {
-                return Ok(self.embedded(part, bytes, values));
+                match self.described(part, bytes, history, values) {
+                    Decoded::Plain if part == Part::Value && history.hints.subject.is_some() => {
+                        (NAMED, bytes)
+                    }
+                    decoded => return Ok(decoded),
+                }
             }
             Some(split) => split,
         };
-        if !self.readers[part as usize].contains_key(&id) {
-            self.look_up(id, part)?;
+        let reference = (
+            id,
+            history.schemas.generation(input.partition, input.offset),
+        );
+        if !self.known[part as usize].contains_key(&reference) {
+            self.look_up(reference, part, history)?;
         }
-        let Some(reader) = self.readers[part as usize].get_mut(&id) else {
+        let name = || match id {
+            NAMED => "in ottla.table.value.subject".to_owned(),
+            id => id.to_string(),
+        };
+        let Some(Known {
+            reader,
+            found,
+            prefix,
+            ..
+        }) = self.known[part as usize].get_mut(&reference)
+        else {
+            let why = format!(
+                "the schema {} {}",
+                name(),
+                self.unknown[part as usize][&reference]
+            );
             return Ok(Decoded::Failed {
-                why: format!("the schema {id} is unknown"),
+                why,
                 is_unknown: true,
             });
         };
-        if let (Part::Key, SchemaId::Number(number), None) = (part, id, header)
+        if part == Part::Key
+            && header.is_none()
             && bytes.len() == size_of::<i64>()
-            && !*(self.for_keys.entry(number)).or_insert_with(|| self.schemas.is_for_keys(number))
+            && !found.is_for_keys
         {
             return Ok(Decoded::Plain);
         }
+        self.last[part as usize] = Some(reference);
         let read = values.part(part.name(), |values| match header {
+            _ if id == NAMED => reader.read(&[prefix, bytes].concat(), values),
             None => reader.read(rest, values),
             Some(_) if rest.is_empty() => reader.read(bytes, values),
             // Protobuf's message indexes follow the id into the header.
@@ -150,38 +226,108 @@ impl<'a> Decoder<'a> {
         Ok(match read {
             Ok((shape, cell)) => Decoded::Typed(shape, cell),
             Err(why) => Decoded::Failed {
-                why: format!("the value does not fit the schema {id}: {why}"),
+                why: format!("the value does not fit the schema {}: {why}", name()),
                 is_unknown: false,
             },
         })
     }
 
-    fn look_up(&mut self, id: SchemaId, part: Part) -> Result<(), Error> {
-        let readers = &mut self.readers[part as usize];
-        let unknown = &mut self.unknown[part as usize];
-        if unknown.contains(&id) {
+    /// Adds a reference to the known or to the unknown ones.
+    fn look_up(
+        &mut self,
+        reference: Reference,
+        part: Part,
+        history: &mut History,
+    ) -> Result<(), Error> {
+        let at = part as usize;
+        if self.unknown[at].contains_key(&reference) {
             return Ok(());
         }
-        if readers.len() == MAX_READERS {
-            readers.clear();
+        if self.known[at].len() == MAX_READERS {
+            self.known[at].clear();
         }
-        if unknown.len() == MAX_UNKNOWN {
-            unknown.clear();
+        if self.unknown[at].len() == MAX_UNKNOWN {
+            self.unknown[at].clear();
         }
-        match self.schemas.schema(id, part)? {
-            Some(schema) => _ = readers.insert(id, Reader::new(schema)),
-            None => _ = unknown.insert(id),
+        match self.find(reference, part, history)? {
+            Ok(found) => {
+                let schema = &found.schema;
+                let name = schema
+                    .record_names()
+                    .pop()
+                    .filter(|_| schema.format() != Format::Protobuf);
+                let name = name.as_deref().and_then(|it| it.rsplit('.').next());
+                let known = Known {
+                    reader: Reader::new(Arc::clone(schema)),
+                    name: name.unwrap_or_default().to_owned(),
+                    prefix: schema
+                        .value_prefix(history.hints.message.as_deref())
+                        .unwrap_or_default(),
+                    found,
+                };
+                self.known[at].insert(reference, known);
+            }
+            Err(why) => _ = self.unknown[at].insert(reference, why),
         }
         Ok(())
     }
 
-    /// Decodes the output of Connect's `JsonConverter`.
-    fn embedded(&mut self, part: Part, bytes: &[u8], values: &mut Values) -> Decoded {
-        if !self.options.unwrap_debezium {
-            return Decoded::Plain;
+    fn find(
+        &mut self,
+        (id, generation): Reference,
+        part: Part,
+        history: &mut History,
+    ) -> Result<Result<Found, &'static str>, Error> {
+        if let Some(kept) = history.schemas.get(id, part, generation)? {
+            let is_usable = id != NAMED || works_without_id(&kept.schema);
+            return Ok(is_usable
+                .then_some(kept)
+                .ok_or("is in Avro, whose values need an id"));
         }
+        let Some(schema) = self.schemas.schema(id, part)? else {
+            return Ok(Err("is unknown"));
+        };
+        let mut found = Found {
+            schema,
+            since_generation: 0,
+            is_for_keys: false,
+        };
+        if let SchemaId::Number(number) = id {
+            let named = history.hints.subject.as_deref();
+            if history.rules == Rules::Full && self.schemas.is_foreign(number, part, named) {
+                return Ok(Err(
+                    "is registered only for other topics, so the id may be from another \
+                               registry; if it is the right schema, register it for this topic",
+                ));
+            }
+            found.is_for_keys = part == Part::Key && self.schemas.is_for_keys(number);
+        }
+        if history.rules != Rules::Basic {
+            history.schemas.keep(id, part, &found);
+        }
+        Ok(Ok(found))
+    }
+
+    /// Decodes JSON that has its schema with it, as Connect's `JsonConverter` writes it, or whose
+    /// shape is to be inferred.
+    fn described(
+        &mut self,
+        part: Part,
+        bytes: &[u8],
+        history: &mut History,
+        values: &mut Values,
+    ) -> Decoded {
+        let infers = part == Part::Value && history.hints.infers && history.hints.subject.is_none();
         let read = values.part(part.name(), |values| {
-            self.connect.read(bytes, values).transpose()
+            let mut read = self
+                .reads_embedded
+                .then(|| self.connect.read(bytes, values))
+                .flatten();
+            if read.is_none() && infers {
+                self.is_inferred = true;
+                read = self.inferring.read(&mut history.inferred, bytes, values);
+            }
+            read.transpose()
         });
         match read {
             Ok(None) => Decoded::Plain,

@@ -11,6 +11,7 @@ use parquet::schema::types::{SchemaDescriptor, Type, TypePtr};
 
 use crate::buffers::{Buffers, mismatch};
 use crate::columns::{Column, Fields, Kind, names};
+use crate::encoder::{Encoder, encode};
 use crate::{Columns, DataFile, Error, Row, stats};
 
 pub(crate) const ROW_GROUP_BYTES: usize = 32 << 20;
@@ -18,7 +19,11 @@ pub(crate) const ROW_GROUP_BYTES: usize = 32 << 20;
 pub(crate) const ERRORS_ROOT: &str = "errors";
 
 pub struct ParquetFile {
-    writer: SerializedFileWriter<Vec<u8>>,
+    encoder: Encoder,
+    /// A table's file is encoded in the background, and stays in memory.
+    is_of_table: bool,
+    /// The sizes of the file before the last two row groups.
+    encoded_bytes: [usize; 2],
     version: u32,
     buffers: Buffers,
     buffered_rows: usize,
@@ -42,7 +47,9 @@ impl ParquetFile {
         }
         Ok(ParquetFile {
             buffers: Buffers::new(writer.schema_descr()),
-            writer,
+            encoder: Encoder::Idle(writer.into()),
+            is_of_table: false,
+            encoded_bytes: [0; 2],
             version: columns.version,
             buffered_rows: 0,
             estimated_bytes: 0,
@@ -53,6 +60,7 @@ impl ParquetFile {
     pub(crate) fn with_group_bytes(self, group_bytes: usize) -> ParquetFile {
         ParquetFile {
             group_bytes,
+            is_of_table: true,
             ..self
         }
     }
@@ -79,31 +87,38 @@ impl ParquetFile {
     }
 
     fn write_group(&mut self) -> Result<(), Error> {
-        let empty = Buffers::new(self.writer.schema_descr());
-        let mut group = self.writer.next_row_group()?;
-        std::mem::replace(&mut self.buffers, empty).write(&mut group)?;
-        group.close()?;
+        let output = self.encoder.take()?;
+        let full = std::mem::replace(&mut self.buffers, Buffers::new(output.schema_descr()));
+        self.encoded_bytes = [self.encoded_bytes[1], output.bytes_written()];
+        self.encoder = match self.is_of_table {
+            true => Encoder::start(full, output)?,
+            false => Encoder::Idle(encode(full, output)?),
+        };
         self.buffered_rows = 0;
         self.estimated_bytes = 0;
         Ok(())
     }
 
-    /// Returns the size of the complete row groups.
+    /// Returns the size of the complete row groups, if the last is as large as the one before it.
     pub(crate) fn written_bytes(&self) -> usize {
-        self.writer.bytes_written()
+        2 * self.encoded_bytes[1] - self.encoded_bytes[0]
     }
 
     /// Takes the next bytes of the file, for a caller that does not keep it in memory.
     pub fn take_bytes(&mut self) -> Vec<u8> {
-        std::mem::take(self.writer.inner_mut())
+        match &mut self.encoder {
+            Encoder::Idle(output) => std::mem::take(output.inner_mut()),
+            _ => Vec::new(),
+        }
     }
 
     /// Completes the file. The result has the bytes that were not taken.
     pub fn finish(mut self) -> Result<DataFile, Error> {
+        let mut output = self.encoder.take()?;
         if self.buffered_rows > 0 {
-            self.write_group()?;
+            output = encode(self.buffers, output)?;
         }
-        finish(self.writer)
+        finish(*output)
     }
 }
 
@@ -140,6 +155,7 @@ pub(crate) fn finish(mut writer: SerializedFileWriter<Vec<u8>>) -> Result<DataFi
         bytes: bytes.into(),
         rows: metadata.file_metadata().num_rows() as u64,
         offsets: Vec::new(),
+        doubts: Default::default(),
         stats: stats::of_file(&metadata),
     })
 }

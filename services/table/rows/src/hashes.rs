@@ -21,7 +21,7 @@ use crate::mapper::{Mapped, Mapper};
 use crate::plan::{Node, Step};
 use crate::read::{Stored, damaged, with_data_type};
 use crate::stats::{is_decimal, signed};
-use crate::{Columns, Error, Options, Row, Schemas};
+use crate::{Cause, Columns, Error, Options, Row, Schemas};
 
 /// The content of a fact. Numbers are widened, so that a promotion changes no hash.
 enum Fact<'a> {
@@ -217,7 +217,8 @@ impl<'a> Checker<'a> {
     }
 
     /// Returns whether the row with this hash from [`row_hashes`] is a faithful row of the record,
-    /// or `None` if that cannot be told, because a schema of the record is no longer known.
+    /// or `None` if that cannot be told, because a schema of the record is no longer known, or
+    /// because the row has values of earlier records.
     pub fn matches(
         &mut self,
         partition: i32,
@@ -229,6 +230,7 @@ impl<'a> Checker<'a> {
         if is_errors {
             return Ok(Some(of_row(&self.0.error_row(&input, None)) == hash));
         }
+        let mut has_placeholder = false;
         // A schema that is known now may have been unknown when the row was written.
         for as_plain in [
             &[][..],
@@ -241,10 +243,15 @@ impl<'a> Checker<'a> {
             {
                 return Ok(Some(true));
             }
+            has_placeholder |= self
+                .0
+                .doubts
+                .iter()
+                .any(|it| it.0.cause == Cause::Unavailable);
         }
         let lacks_schema =
             self.0.lacks_schema(Part::Key, &input)? || self.0.lacks_schema(Part::Value, &input)?;
-        Ok((!lacks_schema).then_some(false))
+        Ok((!lacks_schema && !has_placeholder).then_some(false))
     }
 
     /// Returns whether the record is a delete event, which has no row in a state table, or `None`

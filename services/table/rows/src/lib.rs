@@ -7,32 +7,49 @@
 mod buffers;
 mod columns;
 mod concatenate;
+mod debezium;
 mod decode;
 mod deletes;
+mod doubt;
+mod encoder;
 mod file;
 mod hashes;
+mod history;
+mod kept;
 mod mapper;
+mod order;
 mod plan;
 mod read;
 mod rows;
+mod scanner;
 mod schemas;
+mod shapes;
 mod sql;
 mod stats;
+mod stored;
+mod timeline;
 mod writer;
 
 use bytes::Bytes;
 use ottla_state::Offsets;
 
-pub use columns::Columns;
+pub use columns::{Columns, TIMESTAMP_ID};
 pub use concatenate::concatenate;
 pub use decode::Input;
 pub use deletes::{position_deletes, read_position_deletes};
+pub use doubt::{Cause, Doubt, Doubted};
 pub use file::ParquetFile;
 pub use hashes::{Checker, row_hashes};
+pub use history::{Hints, History, Rules};
+pub use mapper::Unchanged;
+pub use order::Order;
+pub use ottla_schema::typed::Datum;
 pub use read::read_positions;
 pub use rows::{Row, Rows};
-pub use schemas::{Schemas, TopicSchemas};
+pub use scanner::{Change, Effect, FieldValue, Scanner};
+pub use schemas::{NoSchemas, Schemas};
 pub use sql::SqlValue;
+pub use stored::{StoredRow, read_rows};
 pub use writer::Writer;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -65,6 +82,8 @@ pub struct DataFile {
     /// The partitions and offsets of the rows, in row order. Only a [`Writer`] fills this in.
     pub offsets: Vec<(i32, Offsets)>,
     pub stats: Vec<ColumnStats>,
+    /// The doubts about the rows. Only a [`Writer`] fills this in.
+    pub doubts: std::collections::BTreeMap<Doubt, Doubted>,
 }
 
 /// The statistics of a column outside lists and maps, unless it is a float or a double. The bounds

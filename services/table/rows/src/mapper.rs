@@ -1,15 +1,30 @@
 //! Makes the row of one record: decodes it, unwraps Debezium's envelope, and evolves the columns.
 
-use std::collections::HashMap;
+mod versions;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_protocol::schema_id::Part;
-use ottla_schema::typed::{Cell, Member, Primitive, Shape, Values};
+use ottla_schema::typed::{Cell, Datum, Member, Primitive, Shape, Tolerance, Values};
 
-use crate::columns::{Columns, added, added_primitive, error_members, names, record_members};
+use crate::buffers::mismatch;
+use crate::columns::{
+    Columns, added, added_primitive, error_members, has_field_named_key, names, record_members,
+};
+use crate::debezium::{Event, Operation, Typed};
 use crate::decode::{Decoded, Decoder, Input};
 use crate::plan::Plan;
-use crate::{Error, Options, Row, Schemas};
+use crate::scanner::fields_of;
+use crate::shapes::portable_member;
+use crate::timeline::{Mapping, Mode};
+use crate::{Doubt, Error, Options, Row, Rules, Schemas, StoredRow};
+pub(crate) use versions::Place;
+use versions::Versions;
+
+/// Returns the value for a placeholder, from its record's partition and offset and its field's
+/// index.
+pub type Unchanged<'a> = &'a dyn Fn(i32, i64, usize) -> Result<Option<Datum>, Error>;
 
 /// The cache of plans is emptied when it has this many entries.
 const MAX_PLANS: usize = 256;
@@ -23,7 +38,8 @@ pub(crate) enum Mapped {
 }
 
 /// A key or a value.
-enum Content {
+#[derive(Clone)]
+pub(crate) enum Content {
     Null,
     Text(Cell),
     Bytes(Cell),
@@ -31,38 +47,44 @@ enum Content {
 }
 
 /// What decides a row's members. The numbers are from [`Content::form`].
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
-struct Form {
-    key: usize,
-    value: usize,
-    is_delete: bool,
-    has_unmapped: bool,
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Form {
+    Record {
+        key: usize,
+        value: usize,
+        place: Option<Place>,
+        is_delete: bool,
+        has_unmapped: bool,
+    },
+    /// The ids of a stored row's columns that are not null.
+    Stored(Vec<i32>),
 }
 
 struct Planned {
     plan: Result<Arc<Plan>, String>,
+    /// The members as the columns take them.
+    members: Vec<Member>,
+    /// The indexes and shapes of the cells that have another shape than their members.
+    casts: Vec<(usize, Shape)>,
     /// Keeps the addresses in the [`Form`] from being used again.
-    _shapes: [Content; 2],
-}
-
-/// The parts of a Debezium change event.
-struct Event<'s> {
-    is_delete: bool,
-    /// The row after the change, or the row before a delete.
-    image: (&'s Shape, Cell),
-    operation: Cell,
-    source_time: Cell,
+    _shapes: Option<[Content; 2]>,
 }
 
 pub(crate) struct Mapper<'a> {
     pub(crate) columns: Columns,
-    options: Options,
-    decoder: Decoder<'a>,
-    plans: HashMap<Form, Planned>,
+    pub(crate) options: Options,
+    pub(crate) decoder: Decoder<'a>,
+    pub(crate) versions: Versions,
+    pub(crate) unchanged: Option<Unchanged<'a>>,
+    plans: BTreeMap<Form, Planned>,
     errors: (Columns, Plan),
-    values: Values,
+    pub(crate) values: Values,
     /// The members of the current row.
     cells: Vec<Cell>,
+    /// The doubts about the current row, with the timestamps of their causes.
+    pub(crate) doubts: Vec<(Doubt, i64)>,
+    /// The current row has a part undecoded, because its schema is no longer known.
+    is_degraded: bool,
 }
 
 impl<'a> Mapper<'a> {
@@ -73,22 +95,47 @@ impl<'a> Mapper<'a> {
     ) -> Mapper<'a> {
         let of_errors = Columns::of_errors();
         let plan = Plan::new(&of_errors, &error_members());
+        let mut values = Values::default();
+        values.tolerance = match columns.history.rules {
+            Rules::Basic => Tolerance::None,
+            Rules::FrozenColumns => Tolerance::Null,
+            Rules::Full => Tolerance::Portable,
+        };
         Mapper {
+            decoder: Decoder::new(options, columns.history.rules, schemas),
+            versions: Versions::of(&columns.history),
             columns,
             options,
-            decoder: Decoder::new(options, schemas),
-            #[expect(clippy::disallowed_methods, reason = "the map is never iterated")]
-            plans: HashMap::new(),
+            unchanged: None,
+            plans: BTreeMap::new(),
             errors: (of_errors, plan),
-            values: Values::default(),
+            values,
             cells: Vec::new(),
+            doubts: Vec::new(),
+            is_degraded: false,
         }
+    }
+
+    pub(crate) fn begin(&mut self, input: &Input<'_>) {
+        self.clear(input.size_bytes());
+    }
+
+    fn clear(&mut self, size_bytes: usize) {
+        self.values.clear(size_bytes);
+        self.cells.clear();
+        self.doubts.clear();
+        self.is_degraded = false;
+    }
+
+    pub(crate) fn decode(&mut self, part: Part, input: &Input<'_>) -> Result<Decoded, Error> {
+        self.decoder
+            .decode(part, input, &mut self.columns.history, &mut self.values)
     }
 
     /// Decodes the value alone, which changes no column.
     pub(crate) fn decode_value(&mut self, input: &Input<'_>) -> Result<Decoded, Error> {
-        self.values.clear(input.size_bytes());
-        self.decoder.decode(Part::Value, input, &mut self.values)
+        self.begin(input);
+        self.decode(Part::Value, input)
     }
 
     /// Returns whether a part refers to an unknown schema, in a table where such parts have had
@@ -98,8 +145,8 @@ impl<'a> Mapper<'a> {
             Part::Key => self.columns.has_typed_keys,
             Part::Value => self.columns.has_typed_values,
         };
-        self.values.clear(input.size_bytes());
-        let decoded = self.decoder.decode(part, input, &mut self.values)?;
+        self.begin(input);
+        let decoded = self.decode(part, input)?;
         Ok(is_typed && matches!(decoded, Decoded::Failed { is_unknown, .. } if is_unknown))
     }
 
@@ -109,7 +156,11 @@ impl<'a> Mapper<'a> {
         }
         Ok(match self.decode_value(input)? {
             Decoded::Typed(shape, cell) => {
-                Some(self.event(&shape, cell).is_some_and(|it| it.is_delete))
+                let value = Content::Typed(shape, cell);
+                Some(
+                    self.event(&value)
+                        .is_some_and(|it| it.operation == Operation::Delete),
+                )
             }
             Decoded::Failed { is_unknown, .. } if is_unknown => None,
             _ => Some(false),
@@ -118,14 +169,22 @@ impl<'a> Mapper<'a> {
 
     /// Maps a record. The [`Part`]s in `as_plain` are not decoded.
     pub(crate) fn map(&mut self, input: &Input<'_>, as_plain: &[Part]) -> Result<Mapped, Error> {
-        self.values.clear(input.size_bytes());
+        self.begin(input);
         let mut decode = |part| match as_plain.contains(&part) {
             true => Ok(Decoded::Plain),
-            false => self.decoder.decode(part, input, &mut self.values),
+            false => self.decode(part, input),
         };
         let value = decode(Part::Value)?;
         let key = decode(Part::Key)?;
         let columns = &self.columns;
+        self.is_degraded = columns.has_typed_keys
+            && matches!(
+                key,
+                Decoded::Failed {
+                    is_unknown: true,
+                    ..
+                }
+            );
         let value = match value {
             Decoded::Typed(shape, cell) => Content::Typed(shape, cell),
             // Binary values can look like a schema id.
@@ -143,11 +202,22 @@ impl<'a> Mapper<'a> {
             Decoded::Typed(shape, cell) => Content::Typed(shape, cell),
             _ => Content::plain(input.key, &mut self.values),
         };
-        let event = match &value {
-            Content::Typed(shape, cell) => self.event(shape, *cell),
-            _ => None,
-        };
-        let is_delete = event.as_ref().is_some_and(|event| event.is_delete);
+        self.map_contents(input, [&key, &value])
+    }
+
+    fn map_contents(
+        &mut self,
+        input: &Input<'_>,
+        contents: [&Content; 2],
+    ) -> Result<Mapped, Error> {
+        let [key, value] = contents;
+        let event = self.event(value);
+        let is_delete = event
+            .as_ref()
+            .is_some_and(|it| it.operation == Operation::Delete);
+        let image = event.as_ref().map(|it| it.image).or_else(|| value.typed());
+        let fields = image.map_or(&[][..], |it| fields_of(it.0));
+        self.follow_inferred(fields);
         if is_delete && !self.options.is_log {
             return Ok(Mapped::NoRow);
         }
@@ -155,40 +225,126 @@ impl<'a> Mapper<'a> {
             let why = format!("the timestamp {} is out of range", input.timestamp_ms);
             return Ok(Mapped::Misfit(why));
         }
+        let place = (!fields.is_empty())
+            .then(|| self.place(input, contents, fields, event.as_ref()))
+            .flatten();
+        let mapping = place.map(|it| Arc::clone(&self.versions.mappings[it.0][it.1]));
+        let mapping = mapping.as_deref();
+        let mut prefix = "/value/";
+        if let Some(event) = &event {
+            prefix = if is_delete {
+                "/value/before/"
+            } else {
+                "/value/after/"
+            };
+            if self.follows_changes() {
+                self.fill_unchanged(input, event.image, mapping)?;
+                self.values
+                    .retain_unmapped(|it| !it.starts_with("/value/before/"));
+            }
+        }
+        self.note_unfit(input, prefix, fields, mapping);
         let unmapped = self.values.put_unmapped();
-        let form = Form {
+        let form = Form::Record {
             key: key.form(),
             value: value.form(),
+            place,
             is_delete,
             has_unmapped: unmapped != Cell::Null,
         };
         let mut members = (!self.plans.contains_key(&form)).then(record_members);
-        self.fill_row(&key, &value, event, unmapped, members.as_mut());
-        let [is_key_typed, is_typed] = [&key, &value].map(|it| matches!(it, Content::Typed(..)));
+        self.fill_row(input, contents, event, mapping, unmapped, members.as_mut());
         if let Some(members) = members {
-            let planned = Planned {
-                plan: self.plan(&members),
-                _shapes: [key, value],
-            };
-            self.plans.insert(form, planned);
+            self.plan(&form, members, Some(contents.map(Content::clone)));
         }
-        Ok(match &self.plans[&form].plan {
+        let planned = &self.plans[&form];
+        for (at, shape) in &planned.casts {
+            let datum = Datum::of(shape, self.cells[*at], &self.values);
+            let cell = datum.put(&planned.members[*at].shape, &mut self.values);
+            self.cells[*at] = cell.ok_or_else(mismatch)?;
+        }
+        Ok(match &planned.plan {
             Ok(plan) => {
-                self.columns.has_typed_keys |= is_key_typed;
-                self.columns.has_typed_values |= is_typed;
+                self.columns.has_typed_keys |= key.typed().is_some();
+                self.columns.has_typed_values |= value.typed().is_some();
                 Mapped::Row(Arc::clone(plan))
             }
             Err(why) => Mapped::Misfit(why.clone()),
         })
     }
 
-    fn plan(&mut self, members: &[Member]) -> Result<Arc<Plan>, String> {
+    /// Maps a row of the table's files, with the values that it has.
+    pub(crate) fn map_stored(&mut self, row: &StoredRow<'_>) -> Result<Arc<Plan>, Error> {
+        self.clear(row.size_bytes);
+        let form = Form::Stored(row.values.keys().copied().collect());
+        if !self.plans.contains_key(&form) {
+            let mut members = row.members(&self.columns);
+            if self.columns.history.hints.infers {
+                self.columns.widen_to_inferred(&mut members);
+            }
+            self.plan(&form, members, None);
+        }
+        let planned = &self.plans[&form];
+        for (datum, member) in row.values.values().zip(&planned.members) {
+            self.cells.push(
+                datum
+                    .put(&member.shape, &mut self.values)
+                    .ok_or_else(mismatch)?,
+            );
+        }
+        planned.plan.clone().map_err(Error)
+    }
+
+    /// Removes the columns whose inferred type has changed. `fields` are those of the last value.
+    pub(crate) fn follow_inferred(&mut self, fields: &[Member]) {
+        if self.decoder.is_inferred && std::mem::take(&mut self.decoder.inferring.has_revised) {
+            self.columns.retain_fed_by(&[fields]);
+            self.columns.history.revision += 1;
+            // The new columns must exist before a stored row asks for the old types.
+            let _is_reported_with_the_row = self.columns.evolve(fields);
+            self.plans.clear();
+        }
+    }
+
+    fn plan(&mut self, form: &Form, mut members: Vec<Member>, shapes: Option<[Content; 2]>) {
+        let mut casts = Vec::new();
+        if self.columns.history.rules == Rules::Full {
+            for (at, member) in members.iter_mut().enumerate() {
+                let own = std::mem::replace(member, portable_member(member));
+                casts.extend((own.shape != member.shape).then_some((at, own.shape)));
+            }
+        }
         let version = self.columns.version;
-        let evolved = self.columns.evolve(members);
+        let evolved = self.columns.evolve(&members);
+        self.complete_columns();
         if self.columns.version != version || self.plans.len() >= MAX_PLANS {
             self.plans.clear();
         }
-        evolved.map(|()| Plan::new(&self.columns, members).into())
+        let plan = evolved.map(|()| Plan::new(&self.columns, &members).into());
+        self.plans.insert(
+            form.clone(),
+            Planned {
+                plan,
+                members,
+                casts,
+                _shapes: shapes,
+            },
+        );
+    }
+
+    /// Gives the table of a database all its columns in their order, even if it has no rows.
+    pub(crate) fn complete_columns(&mut self) {
+        let history = &self.columns.history;
+        let at = history
+            .timelines
+            .iter()
+            .position(|it| history.mode_of(it) == Mode::Newest);
+        if let Some(newest) = at.and_then(|at| self.versions.mappings[at].last()) {
+            let members = Vec::from_iter(newest.members.iter().map(portable_member));
+            if self.columns.evolve(&members).is_ok() {
+                self.columns.arrange(&members);
+            }
+        }
     }
 
     /// Sets the cells of `record_members`. Returns whether the timestamp could be stored.
@@ -208,7 +364,6 @@ impl<'a> Mapper<'a> {
             -1 => Some(Cell::Null),
             time_ms => time_ms.checked_mul(1_000).map(Cell::Integer),
         };
-        self.cells.clear();
         self.cells.extend([
             Cell::Integer(input.partition.into()),
             Cell::Integer(input.offset),
@@ -221,37 +376,41 @@ impl<'a> Mapper<'a> {
     /// Adds the other cells of the row. With `members`, it adds the member of each cell too.
     fn fill_row(
         &mut self,
-        key: &Content,
-        value: &Content,
+        input: &Input<'_>,
+        [key, value]: [&Content; 2],
         event: Option<Event<'_>>,
+        mapping: Option<&Mapping>,
         unmapped: Cell,
         mut members: Option<&mut Vec<Member>>,
     ) {
         use Primitive::{Binary, Boolean, Json, String, TimestampTz};
-        let mut add = |cell, member: &dyn Fn() -> Member| {
-            self.cells.push(cell);
-            if let Some(members) = &mut members {
-                members.push(member());
-            }
+        let mut add = adder(&mut self.cells, &mut members);
+        let key_name = || match mapping.is_some_and(|it| has_field_named_key(&it.members)) {
+            true => names::DISPLACED_KEY,
+            false => names::KEY,
         };
         match (key, value) {
             (Content::Typed(shape, cell), _) => {
-                add(*cell, &|| added(names::KEY, Shape::clone(shape)))
+                add(*cell, &|| added(key_name(), Shape::clone(shape)))
             }
             (Content::Bytes(cell), _) => add(*cell, &|| added_primitive(names::KEY_BYTES, Binary)),
-            (Content::Text(cell), _) => add(*cell, &|| added_primitive(names::KEY, String)),
+            (Content::Text(cell), _) => add(*cell, &|| added_primitive(key_name(), String)),
             // A table without schemas has both `key` and `value`.
             (Content::Null, Content::Text(_) | Content::Bytes(_)) => {
                 add(Cell::Null, &|| added_primitive(names::KEY, String));
             }
             (Content::Null, _) => {}
         }
+        let mut mapped = None;
         match value {
             Content::Null => {}
             Content::Text(cell) => add(*cell, &|| added_primitive(names::VALUE, String)),
             Content::Bytes(cell) => add(*cell, &|| added_primitive(names::VALUE_BYTES, Binary)),
             Content::Typed(shape, cell) => {
                 match event.as_ref().map_or((&**shape, *cell), |it| it.image) {
+                    (Shape::Struct(fields), cell) if mapping.is_some() => {
+                        mapped = Some((fields, cell))
+                    }
                     (Shape::Struct(fields), cell) => {
                         for (index, field) in fields.iter().enumerate() {
                             add(self.values.member(cell, index), &|| field.clone());
@@ -261,17 +420,23 @@ impl<'a> Mapper<'a> {
                 }
             }
         }
+        drop(add);
+        if let Some(((fields, cell), mapping)) = mapped.zip(mapping) {
+            self.put_mapped(input, fields, cell, mapping);
+            if let Some(members) = &mut members {
+                members.extend_from_slice(&mapping.members);
+            }
+        }
+        let mut add = adder(&mut self.cells, &mut members);
         let is_tombstone = matches!(value, Content::Null);
         if self.options.is_log || is_tombstone {
             let member = || added_primitive(names::TOMBSTONE, Boolean);
             add(Cell::Boolean(is_tombstone), &member);
         }
         if let Some(event) = event {
-            add(event.operation, &|| {
-                added_primitive(names::OPERATION, String)
-            });
+            add(event.letter, &|| added_primitive(names::OPERATION, String));
             let member = || added_primitive(names::SOURCE_TIME, TimestampTz);
-            add(event.source_time, &member);
+            add(event.source_time(&self.values), &member);
         }
         if unmapped != Cell::Null {
             add(unmapped, &|| added_primitive(names::UNMAPPED, Json));
@@ -279,42 +444,23 @@ impl<'a> Mapper<'a> {
     }
 
     /// Returns the parts of a value that is a change event, if those are to be unwrapped.
-    fn event<'s>(&self, shape: &'s Shape, cell: Cell) -> Option<Event<'s>> {
-        let member = |(shape, cell): (&'s Shape, Cell), name: &str| {
-            let Shape::Struct(members) = shape else {
-                return None;
-            };
-            let index = members.iter().position(|member| member.name == name)?;
-            Some((&members[index].shape, self.values.member(cell, index)))
-        };
-        let envelope = self.options.unwrap_debezium.then_some((shape, cell))?;
-        let after = member(envelope, "after")?;
-        let source = member(envelope, "source")?;
-        let (Shape::Primitive(Primitive::String), operation) = member(envelope, "op")? else {
-            return None;
-        };
-        let is_delete = self.values.bytes(operation) == b"d";
-        let before = member(envelope, "before").filter(|_| is_delete);
-        let source_time = match member(source, "ts_ms") {
-            Some((Shape::Primitive(Primitive::Long), Cell::Integer(time_ms))) => {
-                time_ms.checked_mul(1_000)
-            }
-            _ => None,
-        };
-        Some(Event {
-            is_delete,
-            image: before.unwrap_or(after),
-            operation,
-            source_time: source_time.map_or(Cell::Null, Cell::Integer),
-        })
+    pub(crate) fn event<'s>(&self, value: &'s Content) -> Option<Event<'s>> {
+        let envelope = value.typed().filter(|_| self.options.unwrap_debezium)?;
+        Event::of(envelope, self.decoder.is_inferred, &self.values)
     }
 
     /// Returns the row that the last call of `map` made.
     pub(crate) fn row<'r>(&'r self, input: &Input<'_>, plan: &'r Plan) -> Row<'r> {
+        self.row_at(input.partition, input.offset, plan)
+    }
+
+    pub(crate) fn row_at<'r>(&'r self, partition: i32, offset: i64, plan: &'r Plan) -> Row<'r> {
         Row {
             is_errors: false,
-            partition: input.partition,
-            offset: input.offset,
+            is_degraded: self.is_degraded,
+            partition,
+            offset,
+            doubts: &self.doubts,
             columns: &self.columns,
             plan,
             values: &self.values,
@@ -323,7 +469,7 @@ impl<'a> Mapper<'a> {
     }
 
     pub(crate) fn error_row(&mut self, input: &Input<'_>, reason: Option<&str>) -> Row<'_> {
-        self.values.clear(input.size_bytes());
+        self.begin(input);
         self.begin_row(input);
         for bytes in [input.key, input.value] {
             let pair = Content::plain(bytes, &mut self.values).pair();
@@ -339,7 +485,27 @@ impl<'a> Mapper<'a> {
     }
 }
 
+/// Returns a function that adds a cell, and its member if the members are being collected.
+fn adder(
+    cells: &mut Vec<Cell>,
+    members: &mut Option<&mut Vec<Member>>,
+) -> impl FnMut(Cell, &dyn Fn() -> Member) {
+    move |cell, member| {
+        cells.push(cell);
+        if let Some(members) = members {
+            members.push(member());
+        }
+    }
+}
+
 impl Content {
+    fn typed(&self) -> Option<Typed<'_>> {
+        match self {
+            Content::Typed(shape, cell) => Some((shape, *cell)),
+            _ => None,
+        }
+    }
+
     /// Bytes with a NUL are not text, because that is how small integers are serialized.
     fn plain(bytes: Option<&[u8]>, values: &mut Values) -> Content {
         match bytes {

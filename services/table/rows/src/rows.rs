@@ -9,7 +9,7 @@ use crate::columns::Tally;
 use crate::decode::{Decoded, Input};
 use crate::mapper::{Mapped, Mapper};
 use crate::plan::Plan;
-use crate::{Columns, Error, Options, Schemas};
+use crate::{Columns, Doubt, Error, Options, Schemas, StoredRow};
 
 const SAMPLE_RECORDS: usize = 100;
 const SAMPLE_BYTES: usize = 8 << 20;
@@ -20,6 +20,9 @@ const MAX_ROW_BYTES: usize = 64 << 20;
 /// One row of a table or of its table of errors.
 pub struct Row<'r> {
     pub is_errors: bool,
+    /// The key is undecoded, because its schema is not known.
+    pub(crate) is_degraded: bool,
+    pub(crate) doubts: &'r [(Doubt, i64)],
     pub(crate) partition: i32,
     pub(crate) offset: i64,
     pub(crate) columns: &'r Columns,
@@ -42,7 +45,7 @@ impl Row<'_> {
 }
 
 pub struct Rows<'a> {
-    mapper: Mapper<'a>,
+    pub(crate) mapper: Mapper<'a>,
     /// The records that wait for the decision, with their partitions.
     sample: Vec<(i32, Record)>,
     sample_bytes: usize,
@@ -74,6 +77,37 @@ impl<'a> Rows<'a> {
         Ok(())
     }
 
+    /// Passes a row of the table's files to `take`. With `converts`, a row that has its record
+    /// undecoded is converted again, but it never becomes an error.
+    pub(crate) fn push_stored(
+        &mut self,
+        stored: &StoredRow<'_>,
+        converts: bool,
+        mut take: impl FnMut(&Row<'_>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let reason = stored.reason();
+        if let Some(record) = (converts || reason.is_some())
+            .then(|| stored.record())
+            .flatten()
+        {
+            let input = Input::of_owned(stored.partition, &record);
+            let mut has_row = false;
+            if converts {
+                self.map(&input, &mut |row: &Row<'_>| {
+                    has_row = !row.is_errors;
+                    if has_row { take(row) } else { Ok(()) }
+                })?;
+            }
+            if has_row {
+                return Ok(());
+            } else if reason.is_some() {
+                return take(&self.mapper.error_row(&input, reason.as_deref()));
+            }
+        }
+        let plan = self.mapper.map_stored(stored)?;
+        take(&self.mapper.row_at(stored.partition, stored.offset, &plan))
+    }
+
     fn is_sample_full(&self) -> bool {
         self.sample.len() >= SAMPLE_RECORDS || self.sample_bytes >= SAMPLE_BYTES
     }
@@ -84,10 +118,12 @@ impl<'a> Rows<'a> {
         mut take: impl FnMut(&Row<'_>) -> Result<(), E>,
     ) -> Result<Columns, E> {
         self.decide(&mut take)?;
+        self.mapper.complete_columns();
         Ok(self.mapper.columns)
     }
 
-    fn decide<E: From<Error>>(
+    /// Passes the rows of the records that wait for the decision to `take`.
+    pub(crate) fn decide<E: From<Error>>(
         &mut self,
         take: &mut impl FnMut(&Row<'_>) -> Result<(), E>,
     ) -> Result<(), E> {

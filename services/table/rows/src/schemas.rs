@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use ottla_protocol::schema_id::{Part, SchemaId};
-use ottla_registry::codec::{Missing, Source, may_be_for_keys_of, subject_of};
 use ottla_schema::Schema;
 
 use crate::Error;
@@ -16,36 +15,28 @@ pub trait Schemas {
     /// Returns whether the known schema `id` may be one of this topic's key schemas. This is asked
     /// for keys of eight bytes, because a plain long can look like an id and three bytes of data.
     fn is_for_keys(&mut self, id: i32) -> bool;
-}
 
-/// The schemas of one topic in a registry.
-pub struct TopicSchemas<S> {
-    source: S,
-    topic: String,
-}
+    /// Returns whether the known schema `id` is registered only for other topics, and not under the
+    /// subject `named`. A record with this id may then come from another registry.
+    fn is_foreign(&mut self, _id: i32, _part: Part, _named: Option<&str>) -> bool {
+        false
+    }
 
-impl<S: Source> TopicSchemas<S> {
-    pub fn new(source: S, topic: &str) -> TopicSchemas<S> {
-        TopicSchemas {
-            source,
-            topic: topic.to_owned(),
-        }
+    /// Returns the newest schema of a subject. Only a committer asks for it.
+    fn newest(&mut self, _subject: &str) -> Result<Option<Arc<Schema>>, Error> {
+        Ok(None)
     }
 }
 
-impl<S: Source> Schemas for TopicSchemas<S> {
-    fn schema(&mut self, id: SchemaId, part: Part) -> Result<Option<Arc<Schema>>, Error> {
-        match self.source.schema(id, &subject_of(&self.topic, part)) {
-            Ok(schema) => Ok(Some(schema)),
-            Err(Missing::Schema) => Ok(None),
-            Err(Missing::Registry) => Err(Error(format!(
-                "schema {id} cannot be looked up, because the registry is unavailable"
-            ))),
-        }
+/// A registry without schemas.
+pub struct NoSchemas;
+
+impl Schemas for NoSchemas {
+    fn schema(&mut self, _: SchemaId, _: Part) -> Result<Option<Arc<Schema>>, Error> {
+        Ok(None)
     }
 
-    fn is_for_keys(&mut self, id: i32) -> bool {
-        let subject = subject_of(&self.topic, Part::Key);
-        may_be_for_keys_of(&self.topic, &self.source.subjects(id, &subject))
+    fn is_for_keys(&mut self, _: i32) -> bool {
+        false
     }
 }

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use jiff::SignedDuration;
 use jiff::civil::DateTime;
-use ottla_schema::typed::{Cell, Primitive, Values};
+use ottla_schema::typed::{Cell, Datum, Primitive, Values};
 
 use crate::columns::Kind;
 use crate::plan::{Node, Step};
@@ -69,9 +69,11 @@ fn scalar(primitive: Primitive, cell: Cell, values: &Values) -> SqlValue<'_> {
         // SQLite would store NaN as null.
         (_, Cell::Real(number)) if number.is_nan() => SqlValue::Text("NaN".into()),
         (_, Cell::Real(number)) => SqlValue::Real(number),
-        (Primitive::Decimal(_, scale), Cell::Decimal(at)) => {
-            text(decimal(values.decimal(at), scale))
-        }
+        (Primitive::Decimal(_, scale), Cell::Decimal(at)) => text(
+            Datum::Number(values.decimal(at), scale)
+                .text()
+                .unwrap_or_default(),
+        ),
         (Primitive::Binary, _) => SqlValue::Blob(values.bytes(cell)),
         (Primitive::Uuid, _) => {
             let uuid = uuid::Uuid::from_slice(values.bytes(cell));
@@ -99,16 +101,6 @@ fn time(primitive: Primitive, number: i64) -> Option<String> {
         Primitive::Timestamp => format!("{time:.6}"),
         _ => format!("{time:.6}Z"),
     })
-}
-
-fn decimal(unscaled: i128, scale: u8) -> String {
-    let sign = if unscaled < 0 { "-" } else { "" };
-    let scale = usize::from(scale);
-    let mut text = format!("{sign}{:01$}", unscaled.unsigned_abs(), scale + 1);
-    if scale > 0 {
-        text.insert(text.len() - scale, '.');
-    }
-    text
 }
 
 fn quoted(text: &str) -> String {

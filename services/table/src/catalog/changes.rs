@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::failed;
 use crate::metadata::{Metadata, Schema, Snapshot, summary};
+use crate::store::without_file_scheme;
 
 /// The property that names the table in the store which a table in the catalog follows.
 const SOURCE: &str = "ottla.source.location";
@@ -27,6 +28,10 @@ pub(super) struct Remote {
     last_column_id: i32,
     schemas: Vec<Schema>,
     current_schema_id: i32,
+    #[serde(default)]
+    partition_specs: Vec<Value>,
+    #[serde(default)]
+    default_spec_id: i32,
     #[serde(default)]
     properties: BTreeMap<String, String>,
     current_snapshot_id: Option<i64>,
@@ -70,7 +75,7 @@ impl Remote {
         let is_foreign = |one: &RemoteSnapshot| !one.summary.contains_key(summary::TOPIC_ID);
         let why = match self.properties.get(SOURCE) {
             None => "the table was not created by Ottla",
-            Some(owner) if *owner != ours.location => {
+            Some(owner) if without_file_scheme(owner) != without_file_scheme(&ours.location) => {
                 "the table belongs to another topic, or to an earlier topic of this name"
             }
             Some(_) if self.snapshots.iter().any(is_foreign) => {
@@ -104,7 +109,11 @@ impl Remote {
     }
 
     /// Returns the commit that adds and removes snapshots and moves the branch, if one is needed.
-    pub(super) fn commit_of_snapshots(&self, ours: &Metadata) -> Outcome<Option<Value>> {
+    pub(super) fn commit_of_snapshots(
+        &self,
+        ours: &Metadata,
+        shortens: bool,
+    ) -> Outcome<Option<Value>> {
         if self.last_sequence_number > ours.last_sequence_number {
             return Ok(None);
         }
@@ -122,15 +131,25 @@ impl Remote {
         if current_schema_id != self.current_schema_id {
             updates.push(json!({"action": "set-current-schema", "schema-id": current_schema_id}));
         }
+        let specs = ours.partition_specs.as_array().into_iter().flatten();
+        for spec in specs.skip(self.partition_specs.len().max(1)) {
+            updates.push(json!({"action": "add-spec", "spec": spec}));
+        }
+        if ours.default_spec_id != self.default_spec_id {
+            updates.push(json!({"action": "set-default-spec", "spec-id": ours.default_spec_id}));
+        }
         // Catalogs refuse a snapshot that is much older than the table's last change.
         let mut timestamp_ms = self.last_updated_ms;
         for snapshot in self.lacking(ours) {
             timestamp_ms = snapshot.timestamp_ms.max(timestamp_ms.saturating_add(1));
-            let snapshot = Snapshot {
+            let mut snapshot = Snapshot {
                 timestamp_ms,
                 schema_id: schema_id(snapshot.schema_id)?,
                 ..snapshot.clone()
             };
+            if shortens {
+                snapshot.shorten();
+            }
             updates.push(json!({"action": "add-snapshot", "snapshot": snapshot}));
         }
         if self.main() != Some(ours.current_snapshot_id) {

@@ -6,7 +6,7 @@ use ottla_client::error::Outcome;
 
 use super::Files;
 use crate::draft::Draft;
-use crate::manifest::{self, Content, Entry, Manifest, Status};
+use crate::manifest::{self, Content, Entry, Form, Manifest, Status};
 use crate::metadata::{Schema, Snapshot};
 use crate::store::{Part, TableStore, new_path, relative};
 
@@ -24,8 +24,9 @@ impl Listing {
             .ok_or_else(|| store.damaged(part, path, "it is not a manifest list of Ottla"))?;
         let with_entries = |manifest: Manifest| {
             let path = relative(&manifest.location);
-            let mut entries = manifest::read_manifest(&store.read(part, path)?)
-                .ok_or_else(|| store.damaged(part, path, "it is not a manifest of Ottla"))?;
+            let mut entries =
+                manifest::read_manifest(&store.read(part, path)?, manifest.partitioning)
+                    .ok_or_else(|| store.damaged(part, path, "it is not a manifest of Ottla"))?;
             entries.retain(|entry| entry.status != Status::Deleted);
             if entries.len() as u64 != manifest.live_files() {
                 let why = "it has another number of files than its manifest list says";
@@ -46,12 +47,16 @@ impl Files {
         snapshot: &Snapshot,
         schema: &Schema,
     ) -> Outcome {
+        // No snapshot has had the files that this commit has written and then replaced.
+        self.removed
+            .retain(|it| it.sequence_number != draft.version);
         for content in [Content::Data, Content::PositionDeletes] {
             let new = self
                 .entries()
                 .filter(|it| it.sequence_number == draft.version);
             if !new.chain(&self.removed).any(|it| it.content == content) {
-                let is_needed = |it: &Manifest| it.content != content || it.live_files() > 0;
+                let is_needed =
+                    |it: &Manifest| it.content != content || it.live_files() > 0 || it.is_empty();
                 self.manifests.retain(|(manifest, _)| is_needed(manifest));
                 continue;
             }
@@ -63,21 +68,38 @@ impl Files {
             let listed = self.manifests.iter().flat_map(|(_, files)| files);
             let listed = BTreeSet::from_iter(listed.map(String::as_str));
             let unlisted = self.unlisted(draft, content, |file| listed.contains(file));
-            for entries in unlisted.chunks(2 * MANIFEST_FILES) {
-                let bytes = manifest::write_manifest(schema, content, entries);
-                let size_bytes = bytes.len() as u64;
-                let path = new_path("manifests", draft.version, "avro");
-                let location = draft.write(self.part, &path, bytes)?;
-                let manifest = Manifest::new(location, size_bytes, content, snapshot, entries);
-                let live = entries.iter().filter(|it| it.status != Status::Deleted);
-                let files = live.map(|entry| entry.location.clone());
-                self.manifests.push((manifest, files.collect()));
+            let of_specs = unlisted.chunk_by(|a, b| a.period.by == b.period.by);
+            for entries in of_specs.flat_map(|all| all.chunks(2 * MANIFEST_FILES)) {
+                self.write_manifest(draft, snapshot, schema, content, entries)?;
             }
+        }
+        // pyiceberg cannot show the files of a snapshot without a manifest.
+        if self.manifests.is_empty() && draft.form() == Form::Long {
+            self.write_manifest(draft, snapshot, schema, Content::Data, &[])?;
         }
         self.removed.clear();
         let manifests = Vec::from_iter(self.manifests.iter().map(|it| it.0.clone()));
-        let list = manifest::write_list(snapshot, &manifests);
+        let list = manifest::write_list(draft.form(), snapshot, &manifests);
         draft.write(self.part, relative(&snapshot.manifest_list), list)?;
+        Ok(())
+    }
+
+    fn write_manifest(
+        &mut self,
+        draft: &mut Draft,
+        snapshot: &Snapshot,
+        schema: &Schema,
+        content: Content,
+        entries: &[Entry],
+    ) -> Outcome {
+        let bytes = manifest::write_manifest(draft.form(), schema, content, entries);
+        let size_bytes = bytes.len() as u64;
+        let path = new_path("manifests", draft.version, "avro");
+        let location = draft.write(self.part, &path, bytes)?;
+        let manifest = Manifest::new(location, size_bytes, content, snapshot, entries);
+        let live = entries.iter().filter(|it| it.status != Status::Deleted);
+        let files = live.map(|entry| entry.location.clone());
+        self.manifests.push((manifest, files.collect()));
         Ok(())
     }
 }

@@ -73,6 +73,7 @@ impl Committing {
         let mut committer = known.unwrap_or_else(|| self.new_committer(topic));
         committer.marker = Some(marker.clone());
         committer.writer = writer;
+        committer.settings.clone_from(&topic.settings);
         let mut last = None;
         // A query that waits for a broker repeats its numbers.
         let watcher = |done: u64, total: u64| {
@@ -94,7 +95,7 @@ impl Committing {
         if let Some(head) = committer.head() {
             // An error drops the committer, because the real store may not have its head.
             shared.accept(&self.status, &marker, head)?;
-            if let Some(publisher) = &mut self.publisher {
+            if let Some(publisher) = self.publisher.as_mut().filter(|_| head.backlog() == 0) {
                 publisher.offer(head);
             }
         }

@@ -4,15 +4,21 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_client::error::{Error, Reason};
-use ottla_service::Loss;
+use ottla_protocol::health::{TABLES_HAVE_ERRORS, TABLES_LOSE_KEYS, TABLES_MAY_DIFFER};
+use ottla_service::{Loss, Remark};
 
 use super::Topic;
+use crate::doubts::Doubts;
+use crate::metadata::summary;
 use crate::properties::Properties;
 use crate::store::{Head, HeadId};
 
 /// The time for a change of leader or a slow request. Two commit intervals are added to it: one
 /// until the commit is due, and one in which it may wait for the commits of other tables.
 const GRACE: Duration = Duration::from_secs(30);
+
+/// Health explains this many doubts of a table, and only names the columns of the others.
+const EXPLAINED_MAX: usize = 3;
 
 pub(super) struct Status {
     pub(super) topic: Topic,
@@ -22,6 +28,8 @@ pub(super) struct Status {
     pub(super) losses: Vec<Loss>,
     /// The offsets from which that version still needs the records.
     needed: Vec<i64>,
+    errors: u64,
+    doubts: Doubts,
     /// The last time at which a commit began, read records or sent a request to the store.
     pub(super) progressed_at: Instant,
     /// Whether a commit, or a read of another broker's commits, has succeeded.
@@ -37,6 +45,8 @@ impl Status {
             head: None,
             losses: Vec::new(),
             needed: Vec::new(),
+            errors: 0,
+            doubts: Doubts::default(),
             progressed_at: now,
             is_checked: false,
             lacked_marker_at: None,
@@ -65,6 +75,51 @@ impl Status {
             offsets: offsets.clone(),
         });
         self.losses = losses.collect();
+        let errors = head
+            .metadata
+            .current()
+            .and_then(|it| it.get(summary::ERRORS).parse().ok());
+        self.errors = errors.unwrap_or(0);
+        self.doubts = properties.upkeep.doubts.clone();
+    }
+
+    /// Only the committer makes remarks, so that the cluster has each of them once.
+    pub(super) fn remarks(&self) -> Vec<Remark> {
+        let topic = &self.topic;
+        let mut remarks = Vec::new();
+        if !topic.is_committer {
+            return remarks;
+        }
+        let mut add = |kind, text, records| {
+            remarks.push(Remark {
+                kind,
+                text,
+                records,
+            })
+        };
+        if self.errors > 0 {
+            add(
+                TABLES_HAVE_ERRORS,
+                format!("{} in the errors", self.errors),
+                self.errors,
+            );
+        }
+        if topic.has_retention && !topic.definition.is_log() {
+            add(
+                TABLES_LOSE_KEYS,
+                "a key loses its row when its last record expires".to_owned(),
+                0,
+            );
+        }
+        let confirmed_ms = topic.settings.as_ref().and_then(|it| it.confirmed_ms);
+        for (at, noted) in self.doubts.unconfirmed(confirmed_ms).enumerate() {
+            let text = match at < EXPLAINED_MAX {
+                true => noted.doubt.explanation(),
+                false => format!("column {} may differ", noted.doubt.column),
+            };
+            add(TABLES_MAY_DIFFER, text, 0);
+        }
+        remarks
     }
 
     /// Whether a replica has removed records that the table still needs.

@@ -25,6 +25,8 @@ fn topic() -> Topic {
         },
         interval: MINUTE,
         retention: MINUTE,
+        settings: None,
+        has_retention: false,
         is_committer: true,
     }
 }

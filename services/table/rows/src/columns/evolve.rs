@@ -1,5 +1,4 @@
-//! Finds the column of each field, and adds or promotes columns within Iceberg's rules. No column
-//! is ever removed or renamed.
+//! Finds the column of each field, and adds or promotes columns within Iceberg's rules.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -52,6 +51,7 @@ impl Columns {
             has_plain_values: false,
             has_typed_keys: false,
             tally: Some(Tally::default()),
+            history: crate::History::default(),
         }
     }
 
@@ -60,7 +60,7 @@ impl Columns {
         let mut root = self.root.clone();
         let mut growth = Growth::after(self.last_id);
         growth.fields(&mut root, members, true);
-        if growth.last_id > MAX_COLUMNS {
+        if self.root.count() + growth.last_id - self.last_id > MAX_COLUMNS {
             return Err(format!(
                 "the table would have more than {MAX_COLUMNS} columns"
             ));
@@ -100,7 +100,10 @@ impl Fields {
 
     /// Returns the ids of the columns that are linked to `identity` and can hold `shape`.
     fn linked(&self, identity: &Identity, shape: &Shape) -> impl Iterator<Item = i32> {
-        let links = self.links.iter().filter(move |link| link.0 == *identity);
+        let links = self
+            .links
+            .iter()
+            .filter(move |link| link.0 == *identity || Identity::Column(link.1) == *identity);
         links.map(|link| link.1).filter(move |id| {
             let mut columns = self.columns.iter();
             columns.any(|column| column.id == *id && can_hold(&column.kind, shape))
@@ -145,6 +148,7 @@ impl Fields {
             Identity::Name(name) | Identity::Number(name, _) | Identity::Added(name) => {
                 name.len() + 16
             }
+            Identity::Column(_) => 16,
         });
         let nested = self.columns.iter().map(|column| within(&column.kind));
         own.chain(nested).sum()
@@ -181,6 +185,10 @@ fn promoted(a: Primitive, b: Primitive) -> Option<Primitive> {
         }
         _ => (a == b).then_some(a),
     }
+}
+
+pub(crate) fn can_share_column(one: &Shape, other: &Shape) -> bool {
+    can_hold(&Growth::after(0).kind(one), other)
 }
 
 fn can_hold(kind: &Kind, shape: &Shape) -> bool {

@@ -13,9 +13,7 @@ use ottla_client::error::Outcome;
 use ottla_config::Config;
 use ottla_host::{Copies, Setup, Stores};
 use ottla_link::definition::Link;
-use ottla_protocol::schema_id::{Part, SchemaId};
-use ottla_rows::Schemas;
-use ottla_schema::Schema;
+use ottla_rows::{NoSchemas, Schemas};
 use ottla_store::fake::Fake;
 use ottla_table::Tables;
 
@@ -100,17 +98,4 @@ pub(super) fn client_options(
 fn source_options(link: &Link, timeout: Duration) -> Outcome<ClientOptions> {
     let bootstrap = link.from.split(',').map(str::to_owned).collect();
     Ok(client_options(bootstrap, "ottla-link", timeout))
-}
-
-/// A registry without schemas.
-pub(super) struct NoSchemas;
-
-impl Schemas for NoSchemas {
-    fn schema(&mut self, _: SchemaId, _: Part) -> Result<Option<Arc<Schema>>, ottla_rows::Error> {
-        Ok(None)
-    }
-
-    fn is_for_keys(&mut self, _: i32) -> bool {
-        false
-    }
 }

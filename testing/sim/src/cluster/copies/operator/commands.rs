@@ -200,6 +200,8 @@ impl Operator {
             );
         }
         let topic = Resource::Topic(self.any_topic(Side::East, |_| true)?.name);
+        self.set(Side::East, &topic, "ottla.table.rebuild", &value)?;
+        self.shared.count("rebuilds of tables", 1);
         self.set(Side::East, &topic, "ottla.table.commit.interval.ms", &value)
     }
 

@@ -22,7 +22,6 @@ use super::failover::link_name;
 use super::{Command, Operator};
 use crate::cluster::Defect;
 use crate::cluster::copies::defects::forget_losses;
-use crate::cluster::copies::host::NoSchemas;
 use crate::cluster::copies::oracle::{
     AbortedTransaction, Claim, Content, CopyKind, Finding, Health, Loss, Oracle, Problem, Reading,
     Row, Side, TableFolder, TableKind, Topic, Verdict, committed_rows,
@@ -292,7 +291,7 @@ impl Operator {
         let snapshot = head.metadata.current().expect("a head has a snapshot");
         let mut source = Source {
             brokers: &mut Remote::new(cluster),
-            schemas: &mut NoSchemas,
+            schemas: &mut ottla_rows::NoSchemas,
         };
         let report = verify(&store, &head, snapshot, topic.name, &mut source)?;
         self.shared.count("tables verified", 1);

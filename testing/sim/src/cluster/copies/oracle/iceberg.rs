@@ -44,7 +44,9 @@ impl TableFolder<'_> {
     }
 
     fn get(&self, location: &str) -> Result<Bytes> {
-        let path = location.strip_prefix(self.store_url);
+        let path = location
+            .trim_start_matches("file://")
+            .strip_prefix(self.store_url);
         let found = path.and_then(|path| self.objects.get(path.trim_start_matches('/')));
         found.cloned().context(format!("{location} is missing"))
     }
@@ -185,7 +187,7 @@ impl Oracle {
                 let written_for = name.split('-').next().unwrap_or_default().parse::<i64>()?;
                 let location = format!("{}/{}/{inner}/{name}", folder.store_url, folder.path);
                 let is_old = Some(written_for) <= oldest["sequence-number"].as_i64();
-                if is_old && !used.contains(&location) {
+                if is_old && !used.iter().any(|it| it.ends_with(&location)) {
                     return Ok(Some(location));
                 }
             }

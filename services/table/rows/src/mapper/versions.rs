@@ -1,0 +1,223 @@
+//! Finds the version of a record in a state table, and converts its fields to today's columns.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ottla_schema::typed::{Cell, Datum, Identity, Member, Shape};
+
+use super::{Content, MAX_PLANS, Mapper};
+use crate::debezium::{Event, Typed, is_placeholder};
+use crate::history::{History, Mappings};
+use crate::timeline::{Feed, Mapping, Timeline, Version};
+use crate::{Cause, Doubt, Error, Input, Order, Rules};
+
+/// The limit for all timelines together.
+const MAX_VERSIONS: usize = 256;
+
+/// The indexes of a timeline and of a version in it.
+pub(crate) type Place = (usize, usize);
+
+#[derive(Default)]
+pub(crate) struct Versions {
+    pub(crate) mappings: Mappings,
+    /// By the forms of key and value. The contents keep those addresses from being used again.
+    known: BTreeMap<[usize; 2], (Arc<Version>, String, [Content; 2])>,
+    /// The source and the version of the last record.
+    source: String,
+    last: Option<Arc<Version>>,
+    /// The number of changes after which earlier events may belong to another version.
+    pub(crate) migrations: usize,
+}
+
+impl Versions {
+    pub(super) fn of(history: &History) -> Versions {
+        Versions {
+            mappings: history.mappings(),
+            ..Versions::default()
+        }
+    }
+
+    /// Returns the place of the last event in another history.
+    pub(crate) fn place_in(&self, history: &History, order: &Order) -> Option<Place> {
+        let mut all = history.timelines.iter();
+        let at = all.position(|it| it.is_stream && it.source == self.source)?;
+        Some((
+            at,
+            history.timelines[at]
+                .find(self.last.as_ref()?, order)
+                .ok()?,
+        ))
+    }
+}
+
+impl Mapper<'_> {
+    pub(crate) fn follows_changes(&self) -> bool {
+        !self.options.is_log && self.columns.history.rules != Rules::Basic
+    }
+
+    /// Returns the place of a record's version, and adds that version if it is new.
+    pub(crate) fn place(
+        &mut self,
+        input: &Input<'_>,
+        contents: [&Content; 2],
+        fields: &[Member],
+        event: Option<&Event<'_>>,
+    ) -> Option<Place> {
+        if !self.follows_changes() || self.decoder.is_inferred {
+            return None;
+        }
+        let order = event.map_or_else(|| Order::of(input), |it| it.order(input, &self.values));
+        let versions = &mut self.versions;
+        if versions.known.len() > MAX_PLANS {
+            versions.known.clear();
+        }
+        let (like, name, _) = versions
+            .known
+            .entry(contents.map(Content::form))
+            .or_insert_with(|| {
+                let (rank, name) = self.decoder.value_schema();
+                let version = match (event, contents[0].typed()) {
+                    (Some(_), Some((Shape::Struct(key), _))) => {
+                        Version::new(order, None, key, fields)
+                    }
+                    _ => Version::new(order, rank.filter(|_| event.is_none()), &[], fields),
+                };
+                let name = match fields.first().map(|it| &it.identity) {
+                    Some(Identity::Number(message, _)) => message.clone(),
+                    _ => name,
+                };
+                (version.into(), name, contents.map(Content::clone))
+            });
+        versions.source.clear();
+        match event {
+            Some(event) => {
+                event.put_table(&self.values, &mut versions.source);
+                versions.last = Some(Arc::clone(like));
+            }
+            None => versions.source.push_str(name),
+        }
+        let is_stream = event.is_some();
+        let timelines = &self.columns.history.timelines;
+        let at = timelines
+            .iter()
+            .position(|it| it.is_stream == is_stream && it.source == versions.source);
+        let at = at.unwrap_or(timelines.len());
+        let index = match timelines.get(at).map_or(Err(0), |it| it.find(like, &order)) {
+            Ok(index) => return Some((at, index)),
+            Err(index) => index,
+        };
+        if versions.mappings.iter().map(Vec::len).sum::<usize>() >= MAX_VERSIONS {
+            self.doubts
+                .push((Doubt::of_rows(Cause::TooManyVersions), input.timestamp_ms));
+            return None;
+        }
+        versions.mappings = self.columns.revise(|history| {
+            if at == history.timelines.len() {
+                let source = versions.source.clone();
+                history.timelines.push(Timeline {
+                    source,
+                    is_stream,
+                    versions: Vec::new(),
+                });
+            }
+            let mut version = Version::clone(like);
+            version.first = order;
+            history.timelines[at].insert(index, version);
+        });
+        versions.migrations += usize::from(versions.mappings[at].len() > 1);
+        self.plans.clear();
+        Some((at, index))
+    }
+
+    /// Replaces the placeholders in a row with the values that its key had before.
+    pub(super) fn fill_unchanged(
+        &mut self,
+        input: &Input<'_>,
+        image: Typed<'_>,
+        mapping: Option<&Mapping>,
+    ) -> Result<(), Error> {
+        let (Shape::Struct(fields), Cell::Struct(first)) = image else {
+            return Ok(());
+        };
+        for (index, field) in fields.iter().enumerate() {
+            let slot = first as usize + index;
+            if !is_placeholder(self.values.get(slot), &self.values) {
+                continue;
+            }
+            let earlier = self
+                .unchanged
+                .map(|it| it(input.partition, input.offset, index));
+            let cell = earlier
+                .transpose()?
+                .flatten()
+                .and_then(|it| it.put(&field.shape, &mut self.values));
+            self.values.set(slot, cell.unwrap_or(Cell::Null));
+            let name = mapping.map_or(Some(&field.name[..]), |it| it.name_of(index));
+            if let (Some(name), None) = (name, cell) {
+                self.doubts
+                    .push((Doubt::new(name, Cause::Unavailable), input.timestamp_ms));
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a cell for each member of the mapping.
+    pub(super) fn put_mapped(
+        &mut self,
+        input: &Input<'_>,
+        fields: &[Member],
+        row: Cell,
+        mapping: &Mapping,
+    ) {
+        let values = &mut self.values;
+        self.doubts.extend_from_slice(&mapping.doubts);
+        for (member, feed) in mapping.members.iter().zip(&mapping.feeds) {
+            let cell = match feed {
+                Feed::Field(index) => Some(values.member(row, *index)),
+                Feed::Constant(datum) => datum.put(&member.shape, values),
+                Feed::Cast(index) => {
+                    let datum =
+                        Datum::of(&fields[*index].shape, values.member(row, *index), values);
+                    datum.put(&member.shape, values)
+                }
+            };
+            if cell.is_none() {
+                self.doubts.push((
+                    Doubt::new(&member.name, Cause::TypeChanged),
+                    input.timestamp_ms,
+                ));
+            }
+            self.cells.push(cell.unwrap_or(Cell::Null));
+        }
+    }
+
+    /// Notes the fields that have a value which did not fit. `prefix` is the path of the row.
+    pub(super) fn note_unfit(
+        &mut self,
+        input: &Input<'_>,
+        prefix: &str,
+        fields: &[Member],
+        mapping: Option<&Mapping>,
+    ) {
+        for path in self.values.unfit_paths() {
+            let name = match path
+                .strip_prefix(prefix)
+                .and_then(|it| it.split('/').next())
+            {
+                Some(step) if !fields.is_empty() => {
+                    let name = step.replace("~1", "/").replace("~0", "~");
+                    let index = fields.iter().position(|it| it.name == name);
+                    index.and_then(|at| {
+                        mapping.map_or(Some(&fields[at].name[..]), |it| it.name_of(at))
+                    })
+                }
+                _ => path
+                    .split('/')
+                    .nth(1)
+                    .filter(|it| *it == "key" || fields.is_empty()),
+            };
+            self.doubts
+                .extend(name.map(|it| (Doubt::new(it, Cause::Unfit), input.timestamp_ms)));
+        }
+    }
+}

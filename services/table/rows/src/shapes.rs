@@ -1,0 +1,78 @@
+//! Compares and converts the types of fields.
+
+use ottla_schema::typed::{Member, Primitive, Shape};
+
+/// Returns the shape in types that every common engine reads. Spark cannot open a table with a
+/// `time`, and engines disagree about filters on a `uuid`.
+pub(crate) fn portable(shape: &Shape) -> Shape {
+    match shape {
+        Shape::Primitive(Primitive::Time | Primitive::Uuid) => Shape::Primitive(Primitive::String),
+        Shape::Primitive(_) => shape.clone(),
+        Shape::Struct(members) => Shape::Struct(members.iter().map(portable_member).collect()),
+        Shape::List(item) => Shape::List(portable(item).into()),
+        Shape::Map(key, value) => Shape::Map(*key, portable(value).into()),
+    }
+}
+
+pub(crate) fn portable_member(member: &Member) -> Member {
+    Member {
+        shape: portable(&member.shape),
+        ..member.clone()
+    }
+}
+
+/// Whether a change of type only makes room for more values.
+pub(crate) fn is_widening(from: &Shape, to: &Shape) -> bool {
+    use Primitive::{Decimal, Double, Float, Int, Long};
+    match (from, to) {
+        (Shape::Primitive(from), Shape::Primitive(to)) => match (from, to) {
+            (Int, Long) | (Float, Double) => true,
+            (Decimal(_, from), Decimal(_, to)) => from <= to,
+            _ => from == to,
+        },
+        (Shape::List(from), Shape::List(to)) => is_widening(from, to),
+        _ => from == to,
+    }
+}
+
+/// Returns `ours` with each number widened so that it also holds the one in `theirs`. If `theirs`
+/// is newer, structs gain its members that have a default.
+pub(crate) fn widened(ours: &Shape, theirs: &Shape, is_newer: bool) -> Shape {
+    use Primitive::{Decimal, Double, Float, Int, Long};
+    match (ours, theirs) {
+        (Shape::Primitive(ours), Shape::Primitive(theirs)) => {
+            Shape::Primitive(match (*ours, *theirs) {
+                (Int | Long, Float | Double) | (Float, Int | Long) => Double,
+                // Iceberg could promote these in place, but some engines then filter old files wrongly.
+                (Int, Long) | (Float, Double) => *theirs,
+                (Decimal(digits, scale), Decimal(other_digits, other_scale)) => {
+                    let whole = (digits - scale).max(other_digits - other_scale);
+                    let scale = scale.max(other_scale);
+                    Decimal((whole + scale).min(38), scale)
+                }
+                _ => *ours,
+            })
+        }
+        (Shape::List(ours), Shape::List(theirs)) => {
+            Shape::List(widened(ours, theirs, is_newer).into())
+        }
+        (Shape::Map(key, ours), Shape::Map(_, theirs)) => {
+            Shape::Map(*key, widened(ours, theirs, is_newer).into())
+        }
+        (Shape::Struct(ours), Shape::Struct(theirs)) => {
+            let mut members = ours.clone();
+            for other in theirs {
+                let is_same = |it: &&mut Member| {
+                    it.name == other.name || other.aliases.contains(&it.identity)
+                };
+                match members.iter_mut().find(is_same) {
+                    Some(member) => member.shape = widened(&member.shape, &other.shape, is_newer),
+                    None if is_newer && !other.default.is_null() => members.push(other.clone()),
+                    None => {}
+                }
+            }
+            Shape::Struct(members)
+        }
+        _ => ours.clone(),
+    }
+}

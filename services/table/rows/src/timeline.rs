@@ -1,0 +1,145 @@
+//! The versions of one kind of row in their order, and the way of each field through them.
+//!
+//! In a change stream, a version lasts from one migration to the next, and its events tell when
+//! that was. The same schema may return, as it does when a column is dropped and added again.
+//! Elsewhere old and new producers run side by side, so the ids of the schemas give the order.
+
+mod mapping;
+
+use ottla_schema::typed::{Identity, Member};
+use serde::{Deserialize, Serialize};
+use twox_hash::XxHash3_64;
+
+use crate::Order;
+pub(crate) use mapping::{FIELD_NAMED_KEY, Feed, Mapping, Mode};
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Timeline {
+    /// The name of the database table, or of the record type.
+    pub(crate) source: String,
+    pub(crate) is_stream: bool,
+    pub(crate) versions: Vec<Version>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Version {
+    /// The earliest record that is known to have this version.
+    pub(crate) first: Order,
+    /// Outside a stream: the place of the schema in its registry, if it has an id.
+    rank: Option<u64>,
+    signature: u64,
+    /// In a stream: the columns of the primary key.
+    key: Vec<Member>,
+    fields: Vec<Member>,
+}
+
+/// For each field of a version, its index in the version before.
+type Step = Vec<Option<usize>>;
+
+impl Version {
+    /// Defaults do not tell versions apart. Debezium reads them when it sends an event, so an event
+    /// that is sent again may have other ones.
+    pub(crate) fn new(
+        first: Order,
+        rank: Option<u64>,
+        key: &[Member],
+        fields: &[Member],
+    ) -> Version {
+        let typed = [key, fields]
+            .map(|all| Vec::from_iter(all.iter().map(|it| (&it.name, &it.shape, &it.logical))));
+        let text = serde_json::to_vec(&(rank, typed)).expect("plain data can be written as JSON");
+        Version {
+            first,
+            rank,
+            signature: XxHash3_64::oneshot(&text),
+            key: key.to_vec(),
+            fields: fields.to_vec(),
+        }
+    }
+
+    fn index_of(&self, name: &str) -> Option<usize> {
+        self.fields.iter().position(|it| it.name == name)
+    }
+}
+
+impl Timeline {
+    /// Returns the index of a record's version, or else the index at which it belongs.
+    pub(crate) fn find(&self, like: &Version, order: &Order) -> Result<usize, usize> {
+        let mut all = self.versions.iter();
+        if !self.is_stream {
+            let found = all.clone().position(|it| it.signature == like.signature);
+            let is_earlier = |it: &Version| like.rank.is_none() || it.rank < like.rank;
+            return found.ok_or_else(|| all.rposition(is_earlier).map_or(0, |at| at + 1));
+        }
+        match all.rposition(|it| !it.first.is_after(order)) {
+            Some(at) if self.versions[at].signature == like.signature => Ok(at),
+            Some(at) => Err(at + 1),
+            None => Err(0),
+        }
+    }
+
+    /// Adds a version, or moves the beginning of an equal one forward.
+    pub(crate) fn insert(&mut self, at: usize, version: Version) {
+        match self.versions.get_mut(at) {
+            Some(next) if next.signature == version.signature => *next = version,
+            _ => self.versions.insert(at, version),
+        }
+    }
+
+    /// Returns a step for each version.
+    fn steps(&self, renames: &[(String, String)]) -> Vec<Step> {
+        let mut steps = Vec::from_iter(self.versions.iter().map(|it| vec![None; it.fields.len()]));
+        let pairs = || (1..).zip(self.versions.windows(2));
+        let link = |step: &mut Step, new: usize, old: Option<usize>| {
+            if step[new].is_none() && !step.contains(&old) {
+                step[new] = old;
+            }
+        };
+        // A hint stays in the configuration, but it describes only one migration.
+        for (old, new) in renames {
+            let fitting = pairs().filter_map(|(at, pair)| {
+                let indexes = (pair[0].index_of(old)?, pair[1].index_of(new)?);
+                let objections = (
+                    pair[0].index_of(new).is_some(),
+                    pair[1].index_of(old).is_some(),
+                );
+                let is_free = steps[at][indexes.1].is_none();
+                (is_free && objections != (true, true)).then_some((objections, at, indexes))
+            });
+            if let Some((_, at, (old, new))) = fitting.min() {
+                link(&mut steps[at], new, Some(old));
+            }
+        }
+        for (at, pair) in pairs() {
+            let with = |identity: &Identity| {
+                pair[0]
+                    .fields
+                    .iter()
+                    .position(|it| it.identity == *identity)
+            };
+            // Connect's converter numbers the fields of a Protobuf message by their position.
+            for (index, field) in pair[1]
+                .fields
+                .iter()
+                .enumerate()
+                .filter(|_| !self.is_stream)
+            {
+                let old = match (&field.identity, with(&field.identity)) {
+                    (Identity::Number(..), same) => same,
+                    (_, None) => field.aliases.iter().find_map(with),
+                    (_, Some(_)) => None,
+                };
+                link(&mut steps[at], index, old);
+            }
+            for (index, field) in pair[1].fields.iter().enumerate() {
+                let old = pair[0].index_of(&field.name);
+                link(
+                    &mut steps[at],
+                    index,
+                    old.or_else(|| field.aliases.iter().find_map(with)),
+                );
+            }
+        }
+        steps
+    }
+}

@@ -1,0 +1,246 @@
+//! Derives from a timeline what the fields of each version become in today's table.
+
+use std::collections::BTreeSet;
+
+use ottla_schema::typed::{Datum, Identity, Member, Shape};
+
+use super::{Step, Timeline, Version};
+use crate::columns::{can_share_column, names};
+use crate::debezium::is_computed;
+use crate::shapes::{is_widening, widened};
+use crate::{Cause, Doubt};
+
+/// The identity of a database column that takes the name `key` from the record's key.
+pub(crate) const FIELD_NAMED_KEY: &str = "field key";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mode {
+    /// The table has exactly the columns of the newest version.
+    Newest,
+    /// Columns follow renames and wider types, and dropped ones stay.
+    Union,
+    /// Columns keep their names and types.
+    Frozen,
+}
+
+#[derive(Clone, PartialEq)]
+pub(crate) enum Feed {
+    Field(usize),
+    Cast(usize),
+    Constant(Datum),
+}
+
+#[derive(Default, PartialEq)]
+pub(crate) struct Mapping {
+    pub(crate) members: Vec<Member>,
+    pub(crate) feeds: Vec<Feed>,
+    /// Each doubt with the timestamp of its migration.
+    pub(crate) doubts: Vec<(Doubt, i64)>,
+    /// For each field of the version: a number that it has in all versions.
+    pub(crate) lineages: Vec<usize>,
+}
+
+impl Mapping {
+    /// Returns the name under which the table has a field.
+    pub(crate) fn name_of(&self, field: usize) -> Option<&str> {
+        let is_fed = |it: &Feed| matches!(it, Feed::Field(at) | Feed::Cast(at) if *at == field);
+        Some(&self.members[self.feeds.iter().position(is_fed)?].name)
+    }
+}
+
+/// One field, from the version that adds it until the one that drops it.
+struct Lineage<'t> {
+    since: usize,
+    /// The field and its index in each of those versions.
+    fields: Vec<(usize, &'t Member)>,
+    /// The doubts about rows from before these versions.
+    causes: Vec<(usize, Cause)>,
+    /// A later field has its name.
+    is_replaced: bool,
+}
+
+impl<'t> Lineage<'t> {
+    fn last(&self) -> &'t Member {
+        self.fields[self.fields.len() - 1].1
+    }
+
+    fn end(&self) -> usize {
+        self.since + self.fields.len()
+    }
+
+    fn field_in(&self, version: usize) -> Option<(usize, &'t Member)> {
+        self.fields.get(version.checked_sub(self.since)?).copied()
+    }
+
+    fn widest(&self, own: &Shape, version: usize) -> Shape {
+        let others = (self.since..)
+            .zip(&self.fields)
+            .filter(|it| it.1.1.shape != *own);
+        others.fold(own.clone(), |shape, (at, other)| {
+            widened(&shape, &other.1.shape, at > version)
+        })
+    }
+}
+
+impl Timeline {
+    /// Returns a mapping for each version.
+    pub(crate) fn mappings(&self, mode: Mode, renames: &[(String, String)]) -> Vec<Mapping> {
+        let lineages = self.lineages(mode, renames);
+        Vec::from_iter((0..self.versions.len()).map(|at| self.mapping(at, &lineages, mode)))
+    }
+
+    fn lineages(&self, mode: Mode, renames: &[(String, String)]) -> Vec<Lineage<'_>> {
+        let mut all = Vec::<Lineage<'_>>::new();
+        let mut current = Vec::new();
+        for (at, step) in self.steps(renames).iter().enumerate() {
+            let earlier = std::mem::take(&mut current);
+            for (index, field) in self.versions[at].fields.iter().enumerate() {
+                let number = step[index].map_or(all.len(), |old| earlier[old]);
+                if number == all.len() {
+                    all.push(Lineage {
+                        since: at,
+                        fields: Vec::new(),
+                        causes: Vec::new(),
+                        is_replaced: false,
+                    });
+                }
+                all[number].fields.push((index, field));
+                if self.is_stream && at > 0 {
+                    let cause = cause_of(&self.versions[at - 1], field, index, step);
+                    all[number].causes.extend(cause.map(|it| (at, it)));
+                }
+                current.push(number);
+            }
+        }
+        // Without a name and ids, the versions may as well be different kinds of records.
+        let is_ranked = !self.source.is_empty() && self.versions.iter().all(|it| it.rank.is_some());
+        if self.is_stream || is_ranked && mode != Mode::Frozen {
+            let mut by_end = Vec::from_iter(&mut all);
+            by_end.sort_by_key(|it| it.end());
+            let mut names = BTreeSet::new();
+            for lineage in by_end.into_iter().rev() {
+                lineage.is_replaced = !names.insert(&lineage.last().name);
+            }
+        }
+        all
+    }
+
+    fn mapping(&self, at: usize, lineages: &[Lineage<'_>], mode: Mode) -> Mapping {
+        let version = &self.versions[at];
+        let newest = self.versions.len() - 1;
+        let time_of = |at: usize| self.versions[at].first.timestamp_ms;
+        let mut mapping = Mapping {
+            lineages: vec![0; version.fields.len()],
+            ..Mapping::default()
+        };
+        let mut outputs = Vec::<(usize, Member, Feed)>::new();
+        for (number, lineage) in lineages.iter().enumerate().filter(|it| it.1.end() > at) {
+            if let Some((index, _)) = lineage.field_in(at) {
+                mapping.lineages[index] = number;
+            }
+            if lineage.end() > newest {
+                let later = lineage.causes.iter().filter(|it| it.0 > at).cloned();
+                let split = self.split_at(lineage).filter(|_| mode == Mode::Frozen);
+                for (at, cause) in later.chain(split.map(|at| (at, Cause::Split))) {
+                    mapping
+                        .doubts
+                        .push((Doubt::new(&lineage.last().name, cause), time_of(at)));
+                }
+            } else if mode == Mode::Newest || lineage.is_replaced {
+                continue;
+            }
+            let (member, feed) = self.output(lineage, at, mode);
+            let is_needless = match &feed {
+                Feed::Constant(it) => {
+                    it.is_null() || outputs.iter().any(|it| it.1.name == member.name)
+                }
+                _ => false,
+            };
+            if mode == Mode::Newest || !is_needless {
+                let place = lineage.field_in(if mode == Mode::Newest { newest } else { at });
+                outputs.push((place.map_or(usize::MAX, |it| it.0), member, feed));
+            }
+        }
+        outputs.sort_by_key(|it| it.0);
+        (mapping.members, mapping.feeds) = outputs.into_iter().map(|it| (it.1, it.2)).unzip();
+        let keeps_key = |(old, new): (&Member, &Member)| {
+            let lineage = version
+                .index_of(&old.name)
+                .map(|it| &lineages[mapping.lineages[it]]);
+            lineage.map_or(old, Lineage::last).name == new.name
+                && is_widening(&old.shape, &new.shape)
+        };
+        let key = &self.versions[newest].key;
+        if version.key.len() != key.len() || !version.key.iter().zip(key).all(keeps_key) {
+            mapping
+                .doubts
+                .push((Doubt::of_rows(Cause::KeyChanged), time_of(newest)));
+        }
+        mapping
+    }
+
+    fn output(&self, lineage: &Lineage<'_>, at: usize, mode: Mode) -> (Member, Feed) {
+        let own = lineage.field_in(at);
+        let field = own.unwrap_or(lineage.fields[0]).1;
+        let last = lineage.last();
+        let mut member = match mode {
+            Mode::Newest => Member::named(&last.name, last.shape.clone()),
+            Mode::Union => Member::named(&last.name, lineage.widest(&field.shape, at)),
+            Mode::Frozen => field.clone(),
+        };
+        if mode == Mode::Newest && member.name.eq_ignore_ascii_case(names::KEY) {
+            member.identity = Identity::Added(FIELD_NAMED_KEY.to_owned());
+        }
+        // A database fills a new column once, but a reader takes any later default.
+        let mut defaults = lineage.fields.iter().map(|it| &it.1.default);
+        let default = match self.is_stream {
+            true => defaults.next().filter(|it| !is_computed(it)),
+            false => defaults.find(|it| !it.is_null()),
+        };
+        let feed = match own {
+            Some((index, _)) if field.shape == member.shape => Feed::Field(index),
+            Some((index, _)) => Feed::Cast(index),
+            None => Feed::Constant(default.cloned().unwrap_or_default()),
+        };
+        (member, feed)
+    }
+
+    /// Returns the last version that gave a field a second column which a rebuild would join.
+    fn split_at(&self, lineage: &Lineage<'_>) -> Option<usize> {
+        let at = lineage.fields.windows(2).rposition(|pair| {
+            let [old, new] = [pair[0].1, pair[1].1];
+            let is_joinable = self.is_stream || widened(&old.shape, &new.shape, false) != old.shape;
+            is_joinable && !can_share_column(&old.shape, &new.shape)
+                || old.name != new.name && new.aliases.is_empty()
+        });
+        at.map(|at| lineage.since + at + 1)
+    }
+}
+
+/// Returns what a change stream leaves open about a field after a migration.
+fn cause_of(older: &Version, field: &Member, index: usize, step: &Step) -> Option<Cause> {
+    let is_dropped = |old: &usize| !step.contains(&Some(*old));
+    let name_of = |old: usize| older.fields[old].name.as_str().into();
+    let Some(old) = step[index] else {
+        let dropped = (0..older.fields.len()).filter(is_dropped);
+        let likeliest = dropped
+            .min_by_key(|old| (older.fields[*old].shape != field.shape, old.abs_diff(index)));
+        return Some(match likeliest {
+            Some(old) => Cause::MaybeRenamed(name_of(old)),
+            None if is_computed(&field.default) => Cause::ComputedDefault,
+            None => Cause::Added,
+        });
+    };
+    let before = &older.fields[old];
+    if !is_widening(&before.shape, &field.shape) || before.logical != field.logical {
+        return Some(Cause::TypeChanged);
+    }
+    // PostgreSQL adds columns only at the end. One that appears in the middle is a renamed one.
+    if index > old || step[..index].iter().any(|other| *other > Some(old)) {
+        return Some(Cause::Moved);
+    }
+    let is_key = older.key.iter().any(|it| it.name == before.name);
+    let mut next = (old + 1..older.fields.len()).take_while(is_dropped);
+    let twin = next.find(|it| !is_key && older.fields[*it].shape == field.shape);
+    twin.map(|it| Cause::MaybeReplaced(name_of(it)))
+}

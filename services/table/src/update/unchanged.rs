@@ -1,0 +1,230 @@
+//! Finds the values for which updates have only a placeholder. Such a value is in an earlier event
+//! of the key, or, once compaction has removed that event, in the key's earlier row.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::FileExt as _;
+use std::path::PathBuf;
+
+use ottla_client::error::Outcome;
+use ottla_rows::{self as rows, Columns, Datum, FieldValue, Input, Order, Scanner};
+use ottla_state::topic::{Pages, ResolvedCut};
+use ottla_state::{Brokers, Offsets};
+use siphasher::sip128::SipHasher13;
+
+use super::convert::{Conversion, all_records};
+use super::earlier::Earlier;
+use crate::draft::Draft;
+use crate::properties::Properties;
+use crate::records::{self, Records};
+use crate::table::Source;
+use crate::unconvertible;
+
+/// The hash of a key, and the number of a field in all versions.
+type Slot = (u128, usize);
+
+/// The latest event that says something about a slot.
+struct Latest {
+    order: Order,
+    /// The place of the value in the temporary file, or `None` if the value is unknown.
+    place: Option<Range<u64>>,
+}
+
+#[derive(Default)]
+pub(super) struct Unchanged {
+    /// By the partition and offset of a record, and the index of its field.
+    slots: BTreeMap<(i32, i64, usize), Slot>,
+    latest: BTreeMap<Slot, Option<Latest>>,
+    /// The values are large, so they are not kept in memory.
+    file: Option<File>,
+    file_bytes: u64,
+    folder: PathBuf,
+}
+
+fn failed(error: impl Into<io::Error>) -> rows::Error {
+    rows::Error(format!("a temporary file failed: {}", error.into()))
+}
+
+/// Calls `visit` with the scanner at each record, with the hash of its key and with its order.
+fn scan(
+    scanner: &mut Scanner<'_>,
+    hasher: SipHasher13,
+    mut pages: Pages,
+    brokers: &mut dyn Brokers,
+    mut visit: impl FnMut(&Scanner<'_>, u128, Order) -> Result<(), rows::Error>,
+) -> Outcome {
+    while let Some(page) = pages.next(brokers)? {
+        page.each(|record| {
+            let change = scanner.scan(&Input::of(page.partition, record));
+            let change = change
+                .map_err(unconvertible)?
+                .map(|it| (hasher.hash(it.identity).as_u128(), it.order));
+            change.map_or(Ok(()), |(hash, order)| {
+                visit(scanner, hash, order).map_err(unconvertible)
+            })
+        })?;
+    }
+    Ok(())
+}
+
+/// Returns the records of the log that cannot have an outdated value. With scattered keys,
+/// compaction may have kept an older event and removed a newer one.
+fn whole_log(
+    cut: &ResolvedCut,
+    properties: &Properties,
+    brokers: &mut dyn Brokers,
+) -> Outcome<Records> {
+    let all = all_records(cut, brokers)?;
+    let answers = cut.positions(brokers, &cut.offsets().0)?;
+    let is_compacted = answers.iter().any(|it| it.bounds.compacted_to > 0);
+    if !is_compacted || !properties.columns.history.has_scattered_keys {
+        return Ok(all);
+    }
+    let whole = all.into_iter().zip(answers);
+    Ok(whole
+        .map(|(it, answer)| it.from(answer.bounds.compacted_to))
+        .collect())
+}
+
+impl Unchanged {
+    pub(super) fn find(
+        conversion: &Conversion<'_>,
+        records: &[Offsets],
+        properties: &Properties,
+        draft: &Draft,
+        source: &mut Source<'_>,
+        earlier: &Earlier,
+    ) -> Outcome<Unchanged> {
+        let mut found = Unchanged {
+            folder: draft.scratch.clone(),
+            ..Unchanged::default()
+        };
+        let wanted = records::common(records, conversion.partial);
+        if records::count(&wanted) == 0 {
+            return Ok(found);
+        }
+        let cut = &conversion.cut;
+        let hasher = SipHasher13::new_with_key(&ottla_platform::random_bytes());
+        let scanner = Scanner::new(
+            properties.columns.clone(),
+            properties.definition.options(),
+            &mut *source.schemas,
+        );
+        let scanner = &mut scanner.after(&earlier.columns.history);
+        scan(
+            scanner,
+            hasher,
+            Pages::of(cut, &wanted),
+            source.brokers,
+            |scanner, hash, order| {
+                scanner.each_field(|index, field, value| {
+                    if let FieldValue::Unchanged(_) = value() {
+                        found
+                            .slots
+                            .insert((order.partition, order.offset, index), (hash, field));
+                        found.latest.insert((hash, field), None);
+                    }
+                    Ok(())
+                })
+            },
+        )?;
+
+        let had_rows = &earlier.values;
+        let mut donors = conversion.donors.clone().unwrap_or_default();
+        if conversion.donors.is_none() || conversion.is_full {
+            records::add(&mut donors, &whole_log(cut, properties, source.brokers)?);
+            records::add(
+                &mut donors,
+                &records::common(had_rows, &all_records(cut, source.brokers)?),
+            );
+        }
+        records::add(&mut donors, &wanted);
+        let mut stored = BTreeMap::<(i32, i64), Vec<(Slot, Order, String)>>::new();
+        scan(
+            scanner,
+            hasher,
+            Pages::of(cut, &donors),
+            source.brokers,
+            |scanner, hash, order| {
+                scanner.each_field(|_, field, value| {
+                    let slot = (hash, field);
+                    match found.is_news(slot, &order).then(value) {
+                        Some(FieldValue::Known(datum)) => found.set(slot, order, Some(&datum))?,
+                        Some(FieldValue::Unknown) => found.set(slot, order, None)?,
+                        Some(FieldValue::Unchanged(Some(name)))
+                            if records::has(had_rows, order.partition, order.offset) =>
+                        {
+                            stored
+                                .entry((order.partition, order.offset))
+                                .or_default()
+                                .push((slot, order, name));
+                        }
+                        _ => {}
+                    }
+                    Ok(())
+                })
+            },
+        )?;
+
+        let mut rows = Records::new();
+        for (partition, offset) in stored.keys() {
+            records::of_partition(&mut rows, *partition).insert(*offset);
+        }
+        earlier.read(&draft.store, &rows, &Columns::of_errors(), |row| {
+            for (slot, order, name) in &stored[&(row.partition, row.offset)] {
+                // After a truncation of the log, the row may be that of another record.
+                let value = row
+                    .field(name)
+                    .filter(|_| row.timestamp_ms() == order.timestamp_ms);
+                if value.is_some() && found.is_news(*slot, order) {
+                    found.set(*slot, *order, value).map_err(unconvertible)?;
+                }
+            }
+            Ok(())
+        })?;
+        Ok(found)
+    }
+
+    fn is_news(&self, slot: Slot, order: &Order) -> bool {
+        let latest = self.latest.get(&slot);
+        latest.is_some_and(|it| it.as_ref().is_none_or(|it| order.replaces(&it.order)))
+    }
+
+    /// A placeholder never stands for null, so an event with null is not the one that it refers to.
+    fn set(&mut self, slot: Slot, order: Order, value: Option<&Datum>) -> Result<(), rows::Error> {
+        let mut place = None;
+        if let Some(value) = value.filter(|it| !it.is_null()) {
+            let file = match &self.file {
+                Some(file) => file,
+                None => self
+                    .file
+                    .insert(tempfile::tempfile_in(&self.folder).map_err(failed)?),
+            };
+            let bytes = serde_json::to_vec(value).map_err(failed)?;
+            file.write_all_at(&bytes, self.file_bytes).map_err(failed)?;
+            place = Some(self.file_bytes..self.file_bytes + bytes.len() as u64);
+            self.file_bytes += bytes.len() as u64;
+        }
+        self.latest.insert(slot, Some(Latest { order, place }));
+        Ok(())
+    }
+
+    pub(super) fn get(
+        &self,
+        partition: i32,
+        offset: i64,
+        field: usize,
+    ) -> Result<Option<Datum>, rows::Error> {
+        let slot = self.slots.get(&(partition, offset, field));
+        let place = slot.and_then(|slot| self.latest[slot].as_ref()?.place.as_ref());
+        let Some((place, file)) = place.zip(self.file.as_ref()) else {
+            return Ok(None);
+        };
+        let mut bytes = vec![0; (place.end - place.start) as usize];
+        file.read_exact_at(&mut bytes, place.start)
+            .map_err(failed)?;
+        serde_json::from_slice(&bytes).map(Some).map_err(failed)
+    }
+}

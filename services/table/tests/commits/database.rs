@@ -1,0 +1,157 @@
+//! A model of a database table, whose changes become events as Debezium's `JsonConverter` writes
+//! them. Its column `big` is not sent with updates that leave it unchanged.
+
+use std::collections::BTreeMap;
+
+use ottla_compat_tests::rust_client::{Record, value_record};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use serde_json::{Map, Value, json};
+
+use super::PARTITIONS;
+
+pub(super) struct Database {
+    pub(super) random: StdRng,
+    /// Connect's schemas of the columns. The key is first, and the large value second.
+    pub(super) columns: Vec<Value>,
+    pub(super) rows: BTreeMap<i32, Map<String, Value>>,
+    pub(super) renames: Vec<(String, String)>,
+    /// The events that have not been produced yet, with their partitions.
+    pub(super) events: Vec<(i32, Record)>,
+    /// Each new schema of the key moves the keys to other partitions.
+    key_version: i32,
+    position: i64,
+}
+
+pub(super) fn name_of(column: &Value) -> String {
+    column["field"].as_str().unwrap().to_owned()
+}
+
+impl Database {
+    pub(super) fn new(seed: u64) -> Database {
+        let columns = [("id", "int32"), ("big", "string"), ("a", "int32")];
+        Database {
+            random: StdRng::seed_from_u64(seed),
+            columns: columns
+                .map(|(name, of)| json!({"field": name, "type": of}))
+                .to_vec(),
+            rows: BTreeMap::new(),
+            renames: Vec::new(),
+            events: Vec::new(),
+            key_version: 0,
+            position: 0,
+        }
+    }
+
+    fn send(&mut self, operation: &str, id: Option<i32>, after: &Value) {
+        self.position += 1;
+        let row = |name| json!({"field": name, "type": "struct", "fields": self.columns});
+        let numbers = ["ts_ms", "lsn"].map(|name| json!({"field": name, "type": "int64"}));
+        let source = json!({"field": "source", "type": "struct", "fields": numbers});
+        let fields = [
+            row("before"),
+            row("after"),
+            source,
+            json!({"field": "op", "type": "string"}),
+        ];
+        let source = json!({"ts_ms": 1, "lsn": self.position});
+        let embedded = |fields: &[Value], payload: Value| {
+            let schema = json!({"type": "struct", "fields": fields});
+            format!(r#"{{"schema":{schema},"payload":{payload}}}"#).into_bytes()
+        };
+        let record = Record {
+            key: id.map(|id| embedded(&self.columns[..1], json!({"id": id}))),
+            timestamp_ms: Some(self.position),
+            ..value_record(&embedded(
+                &fields,
+                json!({"op": operation, "after": after, "source": source}),
+            ))
+        };
+        let partition = (id.unwrap_or(0) + self.key_version) % PARTITIONS;
+        self.events.push((partition, record.clone()));
+        if operation == "d" {
+            self.events.push((
+                partition,
+                Record {
+                    value: None,
+                    ..record
+                },
+            ));
+        }
+    }
+
+    pub(super) fn change_a_row(&mut self) {
+        let id = self.random.random_range(0..12);
+        let old = self.rows.remove(&id);
+        if old.is_some() && self.random.random_ratio(1, 4) {
+            return self.send("d", Some(id), &Value::Null);
+        }
+        let big = name_of(&self.columns[1]);
+        let mut row = Map::from_iter(
+            self.columns
+                .iter()
+                .map(|it| (name_of(it), self.random.random::<u16>().into())),
+        );
+        row["id"] = id.into();
+        row[&big] = format!("large {}", self.position).into();
+        let mut after = row.clone();
+        if let Some(old) = old.as_ref().filter(|_| self.random.random_ratio(3, 4)) {
+            row[&big] = old[&big].clone();
+            after[&big] = "__debezium_unavailable_value".into();
+        }
+        self.send(
+            if old.is_some() { "u" } else { "c" },
+            Some(id),
+            &after.into(),
+        );
+        self.rows.insert(id, row);
+    }
+
+    /// A row changes after each migration, because a migration has no event of its own.
+    pub(super) fn migrate(&mut self) {
+        let at = self.random.random_range(1..self.columns.len());
+        let name = name_of(&self.columns[at]);
+        match self.random.random_range(0..9) {
+            0..4 => {
+                let name = ["a", "b"][self.random.random_range(0..2)];
+                let default = Value::from(self.random.random::<bool>().then_some(self.position));
+                let is_new = self
+                    .columns
+                    .extract_if(.., |it| it["field"] == name)
+                    .count()
+                    == 0;
+                self.columns.extend(
+                    is_new.then(|| json!({"field": name, "type": "int32", "default": default})),
+                );
+                for row in self.rows.values_mut() {
+                    row.remove(name);
+                    row.extend(is_new.then(|| (name.to_owned(), default.clone())));
+                }
+            }
+            4 => {
+                let new = format!("c{}", self.position);
+                self.columns[at]["field"] = new.clone().into();
+                for row in self.rows.values_mut() {
+                    let value = row.remove(&name).unwrap();
+                    row.insert(new.clone(), value);
+                }
+                self.renames.push((name, new));
+            }
+            5 if at > 1 => self.columns[at]["type"] = "int64".into(),
+            6 => {
+                self.rows.clear();
+                self.send("t", None, &Value::Null);
+            }
+            _ => {
+                self.key_version += 1;
+                let of = if self.key_version > 1 {
+                    "int64"
+                } else {
+                    "int32"
+                };
+                self.columns[0] = json!({"field": "id", "type": of, "default": self.key_version});
+            }
+        }
+        self.change_a_row();
+    }
+}

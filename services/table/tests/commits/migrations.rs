@@ -1,0 +1,138 @@
+//! A state table equals its database through random changes and migrations, while partitions lag
+//! behind each other, commits fail, and committers take turns.
+
+use anyhow::Context as _;
+use ottla_table::verify::verify;
+use serde_json::Value;
+
+use super::database::{Database, name_of};
+use super::*;
+
+fn produce(world: &World, events: impl Iterator<Item = (i32, Record)>) -> Result<()> {
+    let producer = &world.producer.lock().0;
+    for (partition, record) in events {
+        producer.send("t", partition, &record)?;
+    }
+    producer.flush(client::TIMEOUT)
+}
+
+fn check(world: &World, database: &Database) -> Result<()> {
+    let (names, mut rows) = reader::fields(world.export()?)?;
+    ensure!(
+        names == Vec::from_iter(database.columns.iter().map(name_of)),
+        "{names:?}"
+    );
+    rows.sort_by_key(|row| row["id"].as_i64());
+    let expected = Value::from_iter(database.rows.values().cloned());
+    ensure!(
+        Value::from(rows.clone()) == expected,
+        "\n{}\n{expected}",
+        Value::from(rows)
+    );
+    let tables = Tables::new(world.store.store("verify"), &world.tables.to_string_lossy());
+    let store = tables.of("t", world.topic_id()?);
+    let head = store.head()?.unwrap();
+    let mut cluster = world.connect()?;
+    let mut source = Source {
+        brokers: &mut Remote::new(&mut cluster),
+        schemas: &mut NoSchemas,
+    };
+    let report = verify(
+        &store,
+        &head,
+        head.metadata.current().unwrap(),
+        "t",
+        &mut source,
+    )?;
+    ensure!(report.differences == 0, "{report:?}");
+    Ok(())
+}
+
+fn run(seed: u64) -> Result<()> {
+    let (mut world, _broker, _folder) = World::start("state")?;
+    world.format = "debezium";
+    let mut database = Database::new(seed);
+    let is_down = Arc::new(Mutex::new(false));
+    let new_committer = || {
+        let is_down = Arc::clone(&is_down);
+        let mut random = StdRng::seed_from_u64(seed);
+        world.committer(move || {
+            (*is_down.lock() && random.random_ratio(1, 10)).then_some(Fault::Fails)
+        })
+    };
+    let mut committers = [new_committer()?, new_committer()?];
+    let mut settings = settings();
+    for round in 0..20 {
+        database.change_a_row();
+        for _ in 0..database.random.random_range(0..12) {
+            match database.random.random_ratio(1, 5) {
+                true => database.migrate(),
+                false => database.change_a_row(),
+            }
+        }
+        let Database {
+            random,
+            events,
+            renames,
+            ..
+        } = &mut database;
+        let committer = &mut committers[usize::from(random.random_ratio(1, 4))];
+        match random.random_range(0..8) {
+            0 => *committer = new_committer()?,
+            1 => settings.rebuild = round.to_string(),
+            _ => {}
+        }
+        committer.settings = Some(settings.clone());
+        let ahead = random.random_range(0..2 * PARTITIONS);
+        produce(&world, events.extract_if(.., |it| it.0 == ahead))?;
+        *is_down.lock() = random.random_ratio(1, 3);
+        let committed = world.commit(committer, Duration::ZERO);
+        ensure!(
+            std::mem::take(&mut *is_down.lock()) || committed.is_ok(),
+            "{committed:?}"
+        );
+        produce(&world, events.drain(..))?;
+        settings.hints.renames.clone_from(renames);
+        committer.settings = Some(settings.clone());
+        world.commit(committer, Duration::ZERO)?;
+        check(&world, &database).with_context(|| format!("seed {seed}, round {round}"))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_state_table_equals_its_database_through_migrations() -> Result<()> {
+    (0..quick_or_long(4, 100)).try_for_each(run)
+}
+
+#[test]
+fn a_table_of_level_1_gets_the_right_rows_and_keeps_its_columns_until_a_rebuild() -> Result<()> {
+    let (mut world, _broker, _folder) = World::start("state")?;
+    world.format = "debezium";
+    let mut database = Database::new(1);
+    for _ in 0..30 {
+        database.migrate();
+        database.change_a_row();
+    }
+    produce(&world, database.events.drain(..))?;
+    let mut committer = world.healthy()?;
+    committer.settings = None;
+    world.commit(&mut committer, FOREVER)?;
+    let before = reader::metadata(world.export()?)?;
+    ensure!(reader::fields(&world.tables)?.1.len() > database.rows.len());
+
+    let mut settings = settings();
+    settings.hints.renames.clone_from(&database.renames);
+    committer.settings = Some(settings.clone());
+    world.commit(&mut committer, FOREVER)?;
+    let after = reader::metadata(world.export()?)?;
+    ensure!(reader::fields(&world.tables)?.1.len() == database.rows.len());
+    for kept in ["/schemas", "/location", "/snapshots/0"] {
+        ensure!(before.pointer(kept) == after.pointer(kept), "{kept}");
+    }
+
+    settings.rebuild = "1".to_owned();
+    committer.settings = Some(settings);
+    world.commit(&mut committer, FOREVER)?;
+    check(&world, &database)
+}

@@ -1,0 +1,226 @@
+//! The columns of a real broker's tables, while schemas and the registry change.
+
+use ottla_protocol::schema_id::SchemaId;
+use ottla_schema::{Format, Schema};
+use ottla_testkit::http::request;
+use serde_json::{Value, json};
+
+use super::*;
+
+struct Registered(i32, Schema);
+
+impl Registered {
+    fn of(&self, value: Value) -> Vec<u8> {
+        [
+            &SchemaId::prefix(self.0),
+            &self.1.encode(&value.to_string(), None).unwrap()[..],
+        ]
+        .concat()
+    }
+}
+
+impl Node {
+    fn registry(&self, method: &str, path: &str, body: &Value) -> Result<Value> {
+        eventually(|| {
+            let path = format!("/schema-registry{path}");
+            let (status, answer) = request(
+                &self.broker.http_address(),
+                method,
+                &path,
+                &body.to_string(),
+            )?;
+            ensure!(status == 200, "{answer}");
+            Ok(serde_json::from_str(&answer)?)
+        })
+    }
+
+    fn register(&self, subject: &str, format: Format, text: &str) -> Result<Registered> {
+        self.registry("PUT", "/config", &json!({"compatibility": "NONE"}))?;
+        let body = json!({"schema": text, "schemaType": format});
+        let answer = self.registry("POST", &format!("/subjects/{subject}/versions"), &body)?;
+        Ok(Registered(
+            answer["id"].as_i64().unwrap() as i32,
+            Schema::parse(format, text, &[])?,
+        ))
+    }
+
+    fn avro(&self, subject: &str, fields: Value) -> Result<Registered> {
+        let record = json!({"type": "record", "name": "R", "fields": fields});
+        self.register(subject, Format::Avro, &record.to_string())
+    }
+
+    fn put(&self, partition: i32, key: impl Into<Vec<u8>>, value: impl AsRef<[u8]>) -> Result<()> {
+        let record = client::Record {
+            key: Some(key.into()),
+            value: Some(value.as_ref().to_vec()).filter(|it| !it.is_empty()),
+            ..client::value_record(&[])
+        };
+        client::produce(self.broker.bootstrap(), "t", partition, &[record], &[]).map(drop)
+    }
+
+    fn wait_for_fields(&self, expected: Value) -> Result<()> {
+        eventually(|| {
+            let found = Value::from(reader::fields(&self.tables())?.1);
+            ensure!(found == expected, "{found} instead of {expected}");
+            Ok(())
+        })
+        .with_context(|| self.broker.settings().log_tail())
+    }
+
+    fn has_fields(&self, expected: Value) -> Result<()> {
+        self.wait_for_fields(expected)?;
+        self.run("table verify t").map(drop)
+    }
+}
+
+fn field(name: &str, of: impl Into<Value>) -> Value {
+    json!({"name": name, "type": of.into()})
+}
+
+#[test]
+fn a_key_with_a_new_schema_has_one_row_and_stays_deleted_when_its_tombstone_is_gone() -> Result<()>
+{
+    let node = Node::start(&[STATE])?;
+    let old = node.avro("t-key", json!([field("id", "int")]))?;
+    let new = node.avro("t-key", json!([field("id", "long")]))?;
+    node.put(1, old.of(json!({"id": 1})), "1")?;
+    node.put(1, old.of(json!({"id": 2})), "2")?;
+    node.has("1 2")?;
+    node.put(0, new.of(json!({"id": 2})), "")?;
+    node.put(0, new.of(json!({"id": 1})), "3")?;
+    node.has("3")?;
+    node.run("topic trim t:0 --before 1 --yes")?;
+    let node = node.restart()?;
+    node.run("table rebuild t --wait")?;
+    node.has("3").map(drop)
+}
+
+#[test]
+fn a_state_table_follows_the_newest_schema_after_the_registry_has_lost_the_oldest() -> Result<()> {
+    let node = Node::start(&[STATE])?;
+    let total = |scale: u8| {
+        let of = json!({"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": scale});
+        field("total", of)
+    };
+    let first = node.avro(
+        "t-value",
+        json!([total(2), field("a", "int"), field("x", "int")]),
+    )?;
+    node.put(0, "1", first.of(json!({"total": 1.5, "a": 1, "x": 1})))?;
+    node.has_fields(json!([{"total": "1.50", "a": 1, "x": 1}]))?;
+    let renamed = json!({"name": "b", "type": "int", "aliases": ["a"]});
+    let added = json!({"name": "c", "type": "int", "default": 7});
+    let second = node.avro("t-value", json!([total(4), renamed, added]))?;
+    let third = node.avro(
+        "t-value",
+        json!([total(4), renamed, added, field("x", "int")]),
+    )?;
+    for query in ["", "?permanent=true"] {
+        node.registry(
+            "DELETE",
+            &format!("/subjects/t-value/versions/1{query}"),
+            &json!({}),
+        )?;
+    }
+    let node = node.restart()?;
+    node.put(
+        0,
+        "2",
+        third.of(json!({"total": 2.125, "b": 2, "c": 2, "x": 2})),
+    )?;
+    node.put(0, "3", second.of(json!({"total": 3, "b": 3, "c": 3})))?;
+    node.has_fields(json!([
+        {"total": "1.5000", "b": 1, "c": 7, "x": null},
+        {"total": "2.1250", "b": 2, "c": 2, "x": 2},
+        {"total": "3.0000", "b": 3, "c": 3, "x": null},
+    ]))
+}
+
+#[test]
+fn a_rebuild_converts_errors_and_keeps_rows_whose_records_are_gone() -> Result<()> {
+    let node = Node::start(&[LOG])?;
+    let own = node.avro(
+        "t-value",
+        json!([field("a", json!({"type": "array", "items": "int"}))]),
+    )?;
+    let foreign = node.avro("other-value", json!([field("b", "int")]))?;
+    node.put(0, "1", own.of(json!({"a": [1, 2]})))?;
+    node.put(0, "2", foreign.of(json!({"b": 2})))?;
+    node.reports("tables_have_errors")?;
+    node.has_fields(json!([{"a": [1, 2]}]))?;
+    eventually(|| {
+        ensure!(
+            node.broker
+                .http_get("/metrics")?
+                .1
+                .contains("\nottla_table_error_records 1")
+        );
+        Ok(())
+    })?;
+    node.run("topic trim t:0 --before 2 --yes")?;
+    node.avro("t-value", json!([field("b", "int")]))?;
+    node.run("table rebuild t --wait")?;
+    node.has_fields(json!([{"a": [1, 2], "b": null}, {"a": null, "b": 2}]))?;
+    node.has_no_problem()
+}
+
+#[test]
+fn a_cell_that_does_not_fit_is_null_and_named_until_its_row_is_replaced() -> Result<()> {
+    let node = Node::start(&[STATE, ("cleanup.policy", "compact")])?;
+    let time = json!({"type": "string", "connect.name": "io.debezium.time.ZonedTimestamp"});
+    let schema = node.avro("t-value", json!([field("id", "int"), field("ends", time)]))?;
+    node.put(0, "1", schema.of(json!({"id": 1, "ends": "infinity"})))?;
+    node.put(
+        0,
+        "2",
+        schema.of(json!({"id": 2, "ends": "1970-01-01T00:00:00Z"})),
+    )?;
+    node.wait_for_fields(json!([{"id": 1, "ends": null}, {"id": 2, "ends": 0}]))?;
+    node.reports("column ends is NULL")?;
+    ensure!(node.run("table describe t")?.contains("ends"));
+    let verified = ottla(node.broker.bootstrap(), "table verify t")?;
+    ensure!(verified.status.code() == Some(8) && verified.stdout.contains("may differ"));
+    node.put(0, "1", "")?;
+    node.has_fields(json!([{"id": 2, "ends": 0}]))?;
+    node.has_no_problem()
+}
+
+#[test]
+fn plain_json_gets_inferred_columns_also_in_rows_that_only_the_table_has() -> Result<()> {
+    let node = Node::start(&[LOG])?;
+    node.put(0, "1", r#"{"n":1,"tags":[1]}"#)?;
+    node.has(r#"{"n":1,"tags":[1]}"#)?;
+    node.run("topic trim t:0 --before 1 --yes")?;
+    node.configure("ottla.table.value.infer", "true")?;
+    node.has_fields(json!([{"n": 1, "tags": [1]}]))?;
+    node.put(
+        0,
+        "2",
+        r#"{"n": 2.5, "user": {"name": "Ada"}, "tags": null}"#,
+    )?;
+    node.has_fields(json!([
+        {"n": 1.0, "tags": [1], "user": null},
+        {"n": 2.5, "tags": null, "user": {"name": "Ada"}},
+    ]))
+}
+
+#[test]
+fn values_without_an_id_take_the_named_subject_and_message() -> Result<()> {
+    let protobuf = "syntax = \"proto3\"; message A { string s = 1; } message B { int32 n = 1; }";
+    let json = r#"{"type": "object", "properties": {"n": {"type": "integer"}}}"#;
+    for (format, text, value) in [
+        (Format::Protobuf, protobuf, "\x08\x07"),
+        (Format::Json, json, r#"{"n": 7}"#),
+    ] {
+        let named = [
+            ("ottla.table.value.subject", "s"),
+            ("ottla.table.value.message", "B"),
+        ];
+        let node = Node::start(&named)?;
+        node.register("s", format, text)?;
+        node.configure(STATE.0, STATE.1)?;
+        node.put(0, "1", value)?;
+        node.has_fields(json!([{"n": 7}]))?;
+    }
+    Ok(())
+}
