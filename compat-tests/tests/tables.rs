@@ -86,7 +86,8 @@ fn commit_rounds(orders: &mut Orders, http_address: &str, count: usize) -> Resul
     })
 }
 
-/// Commits until files were merged and snapshots have expired, and then with a second schema.
+/// Commits until files were merged and snapshots have expired, and then with a second schema and
+/// with partitions.
 fn fill(broker: &Broker) -> Result<Orders> {
     let (bootstrap, address) = (broker.bootstrap(), broker.http_address());
     let mut orders = Orders::new(bootstrap, &address)?;
@@ -106,6 +107,7 @@ fn fill(broker: &Broker) -> Result<Orders> {
     }
     commit_rounds(&mut orders, &address, 1)?;
     orders.version = 1;
+    client::alter_topic(bootstrap, LOG, &[("ottla.table.partition.by", "hour")])?;
     commit_rounds(&mut orders, &address, 2)?;
     Ok(orders)
 }

@@ -31,7 +31,7 @@ pub(crate) enum TableCommand {
     Snapshots(TableArgs),
     /// Read a topic's table, and compare every row with the topic at the snapshot's cut
     Verify(VerifyArgs),
-    /// Convert all records again, errors included, and choose the columns anew; no row is dropped
+    /// Convert all records again, errors included; no row is dropped
     Rebuild(rebuild::RebuildArgs),
     /// Remove the tag that keeps a snapshot since a take-over, so that its rows are deleted
     Release(ReleaseArgs),

@@ -43,7 +43,8 @@ def metadata_sizes(broker: Broker, table: Table) -> dict[str, int]:
 def check_layout(broker: Broker, table: Table) -> None:
     """Fails if a table lacks the shape that it is meant to put before the engines."""
     found = metadata(broker, table.name)
-    transforms = [one["transform"] for spec in found["partition-specs"] for one in spec["fields"]]
+    (spec,) = (it for it in found["partition-specs"] if it["spec-id"] == found["default-spec-id"])
+    transforms = [one["transform"] for one in spec["fields"]]
     expect("partitioning", transforms, table.partitioned_by)
     if table.needs_deletes:
         for total in ("total-data-files", "total-delete-files"):

@@ -97,7 +97,7 @@ def compare(cluster: Cluster, database: Postgres, table: Table) -> Differences:
     verdicts = ["may differ"] if found else ["may differ", "equal", "equal where compared"]
     assert verified["verdict"] in verdicts, f"{list(found)} differ, and verify says {verified}"
     if found:
-        health = cluster.run("cluster", "health").stdout
+        health = cluster.run("cluster", "health").stderr
         for word in ("tables_may_differ", table.topic, *found):
             assert word in health, f"health does not name {word}: {health}"
     return found

@@ -31,15 +31,17 @@ use parking_lot::Mutex;
 
 use crate::local_broker::LocalBroker;
 
-/// Returns the schemas of the topic with the given name.
-pub type SchemaSource = Arc<dyn Fn(&str) -> Box<dyn Schemas> + Send + Sync>;
+/// Returns the schemas of the topic with the given name. The second name is that of the topic from
+/// which it was restored.
+pub type SchemaSource = Arc<dyn Fn(&str, Option<Arc<str>>) -> Box<dyn Schemas> + Send + Sync>;
 
 /// Returns the schemas in this node's copy of the registry.
 pub fn registry_schemas(registry: Arc<Registry>) -> SchemaSource {
-    Arc::new(move |topic: &str| -> Box<dyn Schemas> {
+    Arc::new(move |topic: &str, original| -> Box<dyn Schemas> {
         Box::new(schemas::LocalSchemas {
             registry: Arc::clone(&registry),
             topic: topic.to_owned(),
+            original,
         })
     })
 }
@@ -176,7 +178,14 @@ impl Host for BrokerHost {
     }
 
     fn schemas(&self, topic: &str) -> Box<dyn Schemas> {
-        (self.schemas)(topic)
+        let original = self.local.get().and_then(|broker| {
+            let image = broker.metadata.image();
+            let id = topic_config(&broker.config, &image, &topic.into())
+                .table
+                .continues?;
+            Some(Arc::clone(&image.topics.by_id(id)?.name))
+        });
+        (self.schemas)(topic, original)
     }
 
     fn topics(&self) -> Vec<Topic> {

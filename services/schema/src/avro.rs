@@ -47,6 +47,10 @@ impl Avro {
         Vec::from_iter(root.map(|root| root.name.to_string()))
     }
 
+    pub(crate) fn first_alias(&self) -> Option<String> {
+        self.types[self.root].aliases.first().map(Name::to_string)
+    }
+
     pub(crate) fn top_level_fields(&self) -> Vec<String> {
         match &self.types[self.root].kind {
             Kind::Record(record) => record

@@ -187,6 +187,15 @@ impl Schema {
         of_format!(self, one => one.record_names())
     }
 
+    /// Returns the first of [`Schema::record_names`], or the name that it had before a rename.
+    pub fn original_name(&self) -> Option<String> {
+        let alias = match &self.0 {
+            Parsed::Avro(one) => one.first_alias(),
+            _ => None,
+        };
+        alias.or_else(|| self.record_names().into_iter().next())
+    }
+
     /// Returns the field names of the schema's top-level records.
     pub fn top_level_fields(&self) -> Vec<String> {
         of_format!(self, one => one.top_level_fields())

@@ -101,9 +101,9 @@ impl Committer {
             ));
         }
         let mut continued = None;
-        if let Some((store, table)) = self.table_before_restore(definition)? {
+        if let Some((store, table, committed_ms)) = self.table_before_restore(definition)? {
             (properties, is_new) = (table.properties.clone(), false);
-            continued = Some(store);
+            continued = Some((store, committed_ms));
             self.table = Some(table);
         }
         let cut = ResolvedCut::at(source.brokers, &self.topic, &At::Latest)?;
@@ -141,7 +141,11 @@ impl Committer {
         if is_idle && !has_other_gaps && !is_due {
             return self.expire(retention);
         }
-        if let Some(store) = &continued {
+        if let Some((store, committed_ms)) = &continued {
+            // A restore keeps the append times, so a later one is that of a new record.
+            let mut all = step.answers.iter().zip(properties.position.ends());
+            step.has_same_past = all
+                .all(|(it, end)| it.bounds.log_end >= end && it.around_ms.0 <= Some(*committed_ms));
             tracing::info!(
                 topic = self.topic,
                 from = store.folder,
@@ -197,7 +201,7 @@ impl Committer {
         )?;
         loop {
             self.commit_snapshot(table, parent, Some(&cut), retention, |table, draft| {
-                if let Some(store) = continued.take() {
+                if let Some((store, _)) = continued.take() {
                     table.copy_from(&store, draft)?;
                 }
                 update.apply(table, draft, source).map(|()| true)
@@ -217,8 +221,11 @@ impl Committer {
     }
 
     /// Returns the table of the topic that this one was restored from, if this one has none yet. Its
-    /// files are copied, because the other topic may still exist.
-    fn table_before_restore(&self, wanted: &Definition) -> Outcome<Option<(TableStore, Table)>> {
+    /// files are copied, because the other topic may still exist. The number is its commit time.
+    fn table_before_restore(
+        &self,
+        wanted: &Definition,
+    ) -> Outcome<Option<(TableStore, Table, i64)>> {
         let id = self.settings.as_ref().and_then(|it| it.continues);
         let Some(id) = id.filter(|_| self.head.is_none()) else {
             return Ok(None);
@@ -232,7 +239,11 @@ impl Committer {
             return Ok(None);
         }
         let table = Table::load(&store, properties, head.metadata.current())?;
-        Ok(Some((store, table)))
+        Ok(Some((
+            store,
+            table,
+            head.metadata.current().map_or(0, |it| it.timestamp_ms),
+        )))
     }
 
     /// Stops a log table if the step's truncation voids rows of which it has the only copy.

@@ -93,6 +93,15 @@ impl Doubts {
         self.0.retain_mut(|it| lasts(it) || it.narrow_to(copied));
     }
 
+    /// Replaces the doubts that follow from the table's history, and concern all its rows.
+    pub(crate) fn set_lasting(&mut self, causes: Vec<(Cause, i64)>, live: &[Offsets]) {
+        self.0
+            .retain(|it| !matches!(it.doubt.cause, Cause::KeyChanged | Cause::TruncateIgnored));
+        for (cause, time_ms) in causes {
+            self.note_rows(cause, time_ms, live);
+        }
+    }
+
     pub(crate) fn retain_rows(&mut self, live: &[Offsets]) {
         self.0.retain_mut(|it| it.narrow_to(live));
     }

@@ -41,6 +41,8 @@ pub(crate) struct Step {
     pub(crate) missing: Vec<(i32, Range<i64>)>,
     /// The leaders' last answers, by partition.
     pub(crate) answers: Vec<CutPosition>,
+    /// Although `truncated` says otherwise, the log has every change that the table has.
+    pub(crate) has_same_past: bool,
 }
 
 impl PartitionPosition {
@@ -263,6 +265,7 @@ impl Position {
             truncated,
             missing: Vec::new(),
             answers: Vec::new(),
+            has_same_past: false,
         };
         for (at, committed) in committed.into_iter().enumerate() {
             let old = &from.0[at];

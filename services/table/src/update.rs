@@ -82,9 +82,7 @@ impl<'a> Update<'a> {
             }
             let options = table.properties.definition.options();
             update.state = tracker.state(source, cut, &mut table.properties.columns, options)?;
-            if table.properties.columns.history.has_scattered_keys {
-                update.keep_deleted(table, was_basic);
-            }
+            update.keep_deleted(table, was_basic);
         }
         Ok(update)
     }
@@ -100,12 +98,12 @@ impl<'a> Update<'a> {
         let options = properties.definition.options();
         let upkeep = &mut properties.upkeep;
         let columns = &mut properties.columns;
-        if is_new || upkeep.needs_rebuild(settings) {
-            self.is_full = !is_new;
+        let is_rebuild = !is_new && upkeep.needs_rebuild(settings);
+        let has_other_rules =
+            upkeep.rules != Rules::Full || !upkeep.hints.decodes_like(&settings.hints);
+        if is_new || is_rebuild {
+            self.is_full = is_rebuild;
             upkeep.rules = Rules::Full;
-            if self.is_full && !options.is_raw {
-                columns.restart();
-            }
         } else if upkeep.rules == Rules::Basic {
             // This corrects the rows, and keeps their schemas.
             self.is_full = !options.is_log && columns.has_schemas();
@@ -128,22 +126,39 @@ impl<'a> Update<'a> {
                 .doubts
                 .note_rows(Cause::RegistryChanged, self.now_ms, &self.step.records);
         }
+        if is_rebuild {
+            columns.restart(has_other_rules && !options.is_log);
+        }
         Ok(())
     }
 
     /// Keeps the records without a row from getting one when the log has lost their deletes.
     fn keep_deleted(&mut self, table: &mut Table, was_basic: bool) {
         let values = &mut self.state.values;
-        if !self.is_first && !was_basic && self.step.truncated.is_empty() {
-            let mut possible = table.values.clone();
-            records::add(&mut possible, &self.step.records);
+        let step = &self.step;
+        let properties = &table.properties;
+        let is_scattered = properties.columns.history.has_scattered_keys;
+        let has_events = properties.definition.options().unwrap_debezium && self.settings.is_some();
+        let knows_deletes =
+            !self.is_first && !was_basic && (step.truncated.is_empty() || step.has_same_past);
+        if is_scattered && knows_deletes {
+            let resume = properties
+                .position
+                .resume()
+                .into_iter()
+                .chain(std::iter::repeat(0));
+            let mut possible = Vec::from_iter(
+                step.records
+                    .iter()
+                    .zip(resume)
+                    .map(|(it, from)| it.clone().from(from)),
+            );
+            records::add(&mut possible, &table.values);
             *values = records::common(values, &possible);
-        } else if self
-            .step
-            .answers
-            .iter()
-            .any(|it| it.bounds.compacted_to > 0)
-        {
+        }
+        let is_compacted = step.answers.iter().any(|it| it.bounds.compacted_to > 0);
+        let has_missed = !step.missing.is_empty() && (is_scattered || has_events);
+        if has_missed || is_scattered && is_compacted && !knows_deletes {
             let doubts = &mut table.properties.upkeep.doubts;
             doubts.note_rows(Cause::DeletesMayBeLost, self.now_ms, values);
         }
@@ -351,11 +366,9 @@ impl<'a> Update<'a> {
             properties.position.postpone(&self.remaining);
             return;
         }
-        if let Some(event) = properties.columns.history.ignored_truncate() {
-            upkeep
-                .doubts
-                .note_rows(Cause::TruncateIgnored, event.timestamp_ms, &table.values);
-        }
+        upkeep
+            .doubts
+            .set_lasting(properties.columns.history.lasting_doubts(), &table.values);
         upkeep.doubts.retain_rows(&self.state.values);
     }
 }

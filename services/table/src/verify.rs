@@ -284,6 +284,7 @@ impl Comparison<'_> {
                     && record.timestamp != -1
                     && record.timestamp < self.expired_ms
                 {
+                    self.report.not_compared += 1;
                     return Ok(());
                 }
                 let has_no_row = self.checker.has_no_row(record).map_err(unconvertible)?;

@@ -338,15 +338,12 @@ fn configs(topic: &SourceTopic, target: &Target) -> Configs {
     configs
 }
 
-/// Lets a topic that gets its old name begin with the rows of its old table. An earlier release
-/// does not know the key.
+/// Lets a topic begin with the rows of its old table, or, under a new name, use the schemas of the
+/// old one. An earlier release does not know the key.
 fn continue_table(topic: &mut TopicPlan, target: &Target) {
     const KEY: &str = "ottla.table.continues";
     topic.configs.remove(KEY);
-    if topic.name == topic.source.name
-        && topic.configs.contains_key("ottla.table")
-        && target.defaults.contains_key(KEY)
-    {
+    if topic.configs.contains_key("ottla.table") && target.defaults.contains_key(KEY) {
         topic
             .configs
             .insert(KEY.to_owned(), topic.source.id.0.to_string());

@@ -12,6 +12,8 @@ use ottla_schema::Schema;
 pub(super) struct LocalSchemas {
     pub(super) registry: Arc<Registry>,
     pub(super) topic: String,
+    /// The topic from which this one was restored, if the cluster still has it.
+    pub(super) original: Option<Arc<str>>,
 }
 
 fn unless_unavailable<T>(found: Result<T, ottla_registry::Error>) -> Result<Option<T>, Error> {
@@ -53,11 +55,16 @@ impl Schemas for LocalSchemas {
             let has_it = |subject| view.belongs(SchemaId::Number(id), subject) == Some(true);
             Ok(has_it(&own) || named.is_some_and(has_it))
         });
+        let trusted = [
+            Some(&self.topic[..]),
+            self.original.as_deref(),
+            named.and_then(|it| it.strip_suffix("-value")),
+        ];
         let is_of_another_topic = |subject: &String| {
             let topic = subject
                 .strip_suffix("-key")
                 .or_else(|| subject.strip_suffix("-value"));
-            topic.is_some_and(|it| it.rsplit(':').next() != Some(&self.topic))
+            topic.is_some_and(|it| !trusted.contains(&it.rsplit(':').next()))
         };
         !is_own.unwrap_or(false) && self.subjects(id, part).iter().all(is_of_another_topic)
     }

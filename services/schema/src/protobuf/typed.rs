@@ -12,7 +12,7 @@ use super::{Protobuf, catching_panics, record, refuse, to_json};
 use crate::Invalid;
 use crate::avro::PathError;
 use crate::typed::leaf::{Compound, Leaf};
-use crate::typed::{Cell, Expansion, Identity, Member, Primitive, Shape, Values};
+use crate::typed::{Cell, Datum, Expansion, Identity, Member, Primitive, Shape, Values};
 
 const MAX_CACHED_MESSAGES: usize = 64;
 /// The messages of `google.protobuf` whose JSON is more useful than their fields.
@@ -138,6 +138,11 @@ fn plan_fields(
     for field in message.fields().filter(|field| !field.is_group()) {
         expansion.count();
         let (shape, read, count) = plan_field(&field, expansion);
+        let values = &mut Values::default();
+        let default = (count == Count::Implicit)
+            .then(|| read.default(values).ok())
+            .flatten();
+        let default = Datum::of(&shape, default.unwrap_or(Cell::Null), values);
         fields.push(Field {
             number: field.number(),
             name: field.name().to_owned(),
@@ -148,6 +153,7 @@ fn plan_fields(
         members.push(Member {
             identity: Identity::Number(message.name().to_owned(), field.number()),
             aliases: vec![Identity::Name(field.name().to_owned())],
+            default,
             ..Member::named(field.name(), shape)
         });
     }

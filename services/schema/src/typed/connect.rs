@@ -27,7 +27,9 @@ struct Embedded<'a> {
 /// Decodes records of the form `{"schema": ..., "payload": ...}`.
 #[derive(Default)]
 pub struct ConnectReader {
-    plans: HashMap<String, (Arc<Shape>, Read)>,
+    plans: HashMap<String, (Arc<Shape>, Read, Arc<str>)>,
+    /// The name in the last record's schema, or an empty text.
+    pub name: Arc<str>,
     cached_bytes: usize,
 }
 
@@ -49,10 +51,17 @@ impl ConnectReader {
             }
             self.cached_bytes += schema.get().len();
             let (shape, read) = plan(&tree, &mut Expansion::new());
-            self.plans
-                .insert(schema.get().to_owned(), (shape.into(), read));
+            self.plans.insert(
+                schema.get().to_owned(),
+                (
+                    shape.into(),
+                    read,
+                    text(&tree, "name").unwrap_or_default().into(),
+                ),
+            );
         }
-        let (shape, read) = self.plans.get(schema.get())?;
+        let (shape, read, name) = self.plans.get(schema.get())?;
+        self.name = Arc::clone(name);
         let cell = read.text(payload.get().as_bytes(), values);
         Some(cell.map(|cell| (Arc::clone(shape), cell)))
     }

@@ -1,5 +1,5 @@
 //! Infers a shape from JSON objects that have no schema. A property keeps the type of its first
-//! value, except that integers become doubles when a fraction follows.
+//! value, except that integers become doubles when a fraction follows, if that rounds none.
 
 use std::sync::Arc;
 
@@ -21,6 +21,8 @@ pub enum Inferred {
     #[default]
     Unknown,
     Primitive(Primitive),
+    /// Integers of which a double would round at least one.
+    LargeIntegers,
     List(Box<Inferred>),
     Object(Vec<(String, Inferred)>),
 }
@@ -82,7 +84,7 @@ impl Inferred {
     fn has_shape(&self) -> bool {
         match self {
             Inferred::Unknown => false,
-            Inferred::Primitive(_) => true,
+            Inferred::Primitive(_) | Inferred::LargeIntegers => true,
             Inferred::List(item) => item.has_shape(),
             Inferred::Object(members) => members.iter().any(|it| it.1.has_shape()),
         }
@@ -92,6 +94,7 @@ impl Inferred {
         match self {
             Inferred::Unknown => None,
             Inferred::Primitive(primitive) => Some(leaf(*primitive)),
+            Inferred::LargeIntegers => Some(leaf(Primitive::Long)),
             Inferred::List(item) => item.plan().map(list),
             Inferred::Object(members) => object(
                 None,
@@ -133,6 +136,13 @@ impl Growth {
                 *of = Primitive::Double;
                 self.has_changed = true;
                 self.has_revised |= !is_new;
+            }
+            (Inferred::Primitive(Primitive::Long), Tree::Number(number))
+                if number
+                    .parse::<i64>()
+                    .is_ok_and(|it| it.unsigned_abs() > 1 << f64::MANTISSA_DIGITS) =>
+            {
+                *known = Inferred::LargeIntegers;
             }
             (Inferred::List(of), Tree::Array(items)) => {
                 items.iter().for_each(|item| self.add(of, item, depth + 1));

@@ -88,7 +88,7 @@ type Reference = (SchemaId, usize);
 struct Known {
     reader: Reader,
     found: Found,
-    /// The name of the record type without its namespace. Protobuf has it in its members.
+    /// The full name of the record type, or of the first Protobuf message.
     name: String,
     /// What a value without an id lacks before its bytes.
     prefix: Vec<u8>,
@@ -103,7 +103,7 @@ pub(crate) struct Decoder<'a> {
     unknown: [BTreeMap<Reference, &'static str>; 2],
     /// The schemas of the last key and value, unless they were embedded or inferred.
     last: [Option<Reference>; 2],
-    connect: ConnectReader,
+    connect: [ConnectReader; 2],
     pub(crate) inferring: InferringReader,
     /// Whether the shape of the last value was inferred.
     pub(crate) is_inferred: bool,
@@ -118,7 +118,7 @@ impl<'a> Decoder<'a> {
             known: Default::default(),
             unknown: Default::default(),
             last: [None; 2],
-            connect: ConnectReader::default(),
+            connect: Default::default(),
             inferring: InferringReader::default(),
             is_inferred: false,
         }
@@ -129,24 +129,37 @@ impl<'a> Decoder<'a> {
         Some((reference.0, self.known[part as usize].get(&reference)?))
     }
 
-    /// Returns the id and the name of the last key's schema.
-    pub(crate) fn key_schema(&self) -> (Option<SchemaId>, &str) {
-        self.last(Part::Key)
-            .map_or((None, ""), |(id, known)| (Some(id), &known.name))
+    /// Returns the id of the last key's schema.
+    pub(crate) fn key_id(&self) -> Option<SchemaId> {
+        self.last[Part::Key as usize].map(|it| it.0)
     }
 
-    /// Returns the rank and the name of the last value's schema. A newer schema has a higher rank.
-    pub(crate) fn value_schema(&self) -> (Option<u64>, String) {
-        let Some((id, known)) = self.last(Part::Value) else {
-            return (None, String::new());
-        };
-        let rank = match id {
-            SchemaId::Number(number) => {
-                Some((known.found.since_generation as u64) << 32 | number as u64)
+    /// Returns the name of the last key's or value's type. In Debezium's keys, it names the table.
+    pub(crate) fn full_name(&self, part: Part) -> &str {
+        self.last(part)
+            .map_or(&self.connect[part as usize].name, |it| &it.1.name)
+    }
+
+    /// Returns that name without its namespace. Protobuf has the message's name in its members.
+    pub(crate) fn simple_name(&self, part: Part) -> &str {
+        let is_protobuf = self
+            .last(part)
+            .is_some_and(|it| it.1.found.schema.format() == Format::Protobuf);
+        self.full_name(part)
+            .rsplit('.')
+            .next()
+            .filter(|_| !is_protobuf)
+            .unwrap_or_default()
+    }
+
+    /// Returns the rank of the last value's schema. A newer schema has a higher rank.
+    pub(crate) fn value_rank(&self) -> Option<u64> {
+        match self.last(Part::Value)? {
+            (SchemaId::Number(id), known) => {
+                Some((known.found.since_generation as u64) << 32 | id as u64)
             }
-            SchemaId::Guid(_) => None,
-        };
-        (rank, known.name.clone())
+            (SchemaId::Guid(_), _) => None,
+        }
     }
 
     pub(crate) fn decode(
@@ -252,14 +265,9 @@ impl<'a> Decoder<'a> {
         match self.find(reference, part, history)? {
             Ok(found) => {
                 let schema = &found.schema;
-                let name = schema
-                    .record_names()
-                    .pop()
-                    .filter(|_| schema.format() != Format::Protobuf);
-                let name = name.as_deref().and_then(|it| it.rsplit('.').next());
                 let known = Known {
                     reader: Reader::new(Arc::clone(schema)),
-                    name: name.unwrap_or_default().to_owned(),
+                    name: schema.original_name().unwrap_or_default(),
                     prefix: schema
                         .value_prefix(history.hints.message.as_deref())
                         .unwrap_or_default(),
@@ -321,7 +329,7 @@ impl<'a> Decoder<'a> {
         let read = values.part(part.name(), |values| {
             let mut read = self
                 .reads_embedded
-                .then(|| self.connect.read(bytes, values))
+                .then(|| self.connect[part as usize].read(bytes, values))
                 .flatten();
             if read.is_none() && infers {
                 self.is_inferred = true;

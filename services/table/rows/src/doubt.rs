@@ -23,6 +23,8 @@ pub enum Cause {
     /// This column of the same type, which followed it, has disappeared.
     MaybeReplaced(Arc<str>),
     Moved,
+    Returned,
+    SchemaUnknown,
     TypeChanged,
     KeyChanged,
     Split,
@@ -56,69 +58,61 @@ impl Doubt {
 
     /// Whether the table has what the usual statement gives, and only lacks the proof.
     pub fn is_assumption(&self) -> bool {
-        matches!(self.cause, Cause::Added | Cause::MaybeReplaced(_))
+        matches!(
+            self.cause,
+            Cause::Added | Cause::MaybeReplaced(_) | Cause::Returned
+        )
     }
 
     /// Returns the cause and the remedy.
     pub fn explanation(&self) -> String {
-        const RESEND: &str = "have the source send the rows again, as a new snapshot does";
-        const START_ANEW: &str = "take a new snapshot into a new topic";
         let column = &self.column;
-        let (cause, remedy) = match &self.cause {
-            Cause::MaybeRenamed(old) | Cause::MaybeReplaced(old) => {
-                return format!(
-                    "column {column} may be the former column {old}, which has disappeared; if so, \
-                     add {old}:{column} to ottla.table.renames"
-                );
+        if let Cause::MaybeRenamed(old) | Cause::MaybeReplaced(old) = &self.cause {
+            return format!(
+                "column {column} may be the former column {old}, which has disappeared; if so, \
+                 add {old}:{column} to ottla.table.renames"
+            );
+        }
+        let remedy = match self.cause {
+            Cause::Split => "run `ottla table rebuild`",
+            Cause::Unfit => "read those values from _kafka_unmapped, or change them at the source",
+            Cause::Unavailable => "set REPLICA IDENTITY FULL, and send the rows again",
+            Cause::SchemaUnknown => "register it for this topic with its id, and rebuild the table",
+            Cause::TruncateIgnored => "give each table its own topic",
+            Cause::KeyChanged | Cause::TooManyVersions | Cause::DeletesMayBeLost => {
+                "take a new snapshot into a new topic"
             }
-            Cause::Added => (
-                "was added, and older rows have the default of its schema, or NULL",
-                RESEND,
-            ),
-            Cause::ComputedDefault => (
-                "was added with a computed default, and is NULL in older rows",
-                RESEND,
-            ),
-            Cause::Moved => (
-                "has moved, so it may have been dropped and added again",
-                RESEND,
-            ),
-            Cause::TypeChanged => (
-                "has another type, and the database may have converted older rows differently",
-                RESEND,
-            ),
-            Cause::Split => (
-                "has its values in two columns since its name or type changed",
-                "run `ottla table rebuild`",
-            ),
-            Cause::Unfit => (
-                "is NULL where its type cannot hold the value",
-                "read those values from _kafka_unmapped, or change them at the source",
-            ),
-            Cause::Unavailable => (
-                "is NULL where no event has its large value",
-                "set REPLICA IDENTITY FULL, and have the source send the rows again",
-            ),
-            Cause::KeyChanged => (
-                "the primary key has changed, so older rows may be doubled or replaced",
-                START_ANEW,
-            ),
-            Cause::TooManyVersions => (
-                "the topic has too many schemas, so migrations are not followed",
-                START_ANEW,
-            ),
-            Cause::TruncateIgnored => (
-                "a TRUNCATE is not applied, because the topic has the events of several tables",
-                "give each table its own topic",
-            ),
-            Cause::DeletesMayBeLost => (
-                "keys have changed their bytes or partition, and compaction may have removed deletes",
-                START_ANEW,
-            ),
-            Cause::RegistryChanged => (
-                "the registry has given a schema's id to another one, and some records may use either",
-                RESEND,
-            ),
+            _ => "have the source send the rows again, as a new snapshot does",
+        };
+        let cause = match self.cause {
+            Cause::Added | Cause::MaybeRenamed(_) | Cause::MaybeReplaced(_) => {
+                "was added, and older rows have the default of its schema, or NULL"
+            }
+            Cause::ComputedDefault => {
+                "was added with a computed default, and is NULL in older rows"
+            }
+            Cause::Moved => "has moved, so it may have been dropped and added again",
+            Cause::Returned => "was dropped and added again, but older records keep their values",
+            Cause::TypeChanged => {
+                "has another type, and the source may have converted older rows differently"
+            }
+            Cause::Split => "has its values in two columns since its name or type changed",
+            Cause::Unfit => "is NULL where its type cannot hold the value",
+            Cause::Unavailable => "is NULL where no event has its large value",
+            Cause::SchemaUnknown => {
+                "a schema is unknown, so its rows may miss migrations and changes of their keys"
+            }
+            Cause::KeyChanged => "the primary key has changed, so rows may be doubled or missing",
+            Cause::TooManyVersions => "the topic has too many schemas to follow its migrations",
+            Cause::TruncateIgnored => {
+                "a TRUNCATE is not applied, because the topic has the events of several tables"
+            }
+            Cause::DeletesMayBeLost => {
+                "the topic may have removed deletes and kept the records that they deleted"
+            }
+            Cause::RegistryChanged => {
+                "the registry has given a schema's id to another one, and records may use either"
+            }
         };
         match &**column {
             "*" => format!("{cause}; {remedy}"),

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::kept::KeptSchemas;
 use crate::timeline::{Mapping, Mode, Timeline};
-use crate::{Columns, Error, Order, Schemas};
+use crate::{Cause, Columns, Error, Order, Schemas};
 
 /// The rules by which a table converts records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -71,8 +71,23 @@ impl History {
         self.truncate.filter(|_| !self.has_several_streams())
     }
 
-    pub fn ignored_truncate(&self) -> Option<Order> {
-        self.truncate.filter(|_| self.has_several_streams())
+    /// Returns the doubts that no change of a row can end, with the timestamps of their events.
+    pub fn lasting_doubts(&self) -> Vec<(Cause, i64)> {
+        let changes = self
+            .timelines
+            .iter()
+            .filter_map(|it| it.key_change(&self.hints.renames));
+        let changes = changes.filter(|it| {
+            self.truncate()
+                .is_none_or(|truncate| it.is_after(&truncate))
+        });
+        let ignored = self.truncate.filter(|_| self.has_several_streams());
+        let ignored = ignored.map(|it| (Cause::TruncateIgnored, it.timestamp_ms));
+        Vec::from_iter(
+            changes
+                .map(|it| (Cause::KeyChanged, it.timestamp_ms))
+                .chain(ignored),
+        )
     }
 
     pub fn key_schema_count(&self) -> usize {
@@ -131,6 +146,9 @@ impl Columns {
     }
 
     pub fn set_hints(&mut self, hints: &Hints) {
+        if self.history.hints.subject != hints.subject {
+            self.history.schemas.forget_named();
+        }
         if self.history.hints != *hints {
             self.revise(|history| history.hints = hints.clone());
         }
@@ -152,13 +170,19 @@ impl Columns {
         }
     }
 
-    /// Prepares for a conversion of all records, which chooses the columns anew.
-    pub fn restart(&mut self) {
-        let mut history = std::mem::take(&mut self.history);
-        history.schemas.forget_named();
-        history
+    /// Prepares for a conversion of all records. With `is_anew`, it chooses the columns as a new table
+    /// does. Otherwise they keep their names, which would depend on the order of the rows.
+    pub fn restart(&mut self, is_anew: bool) {
+        self.history.schemas.apply_newest_named();
+        let has_named = self.history.hints.subject.is_some();
+        self.history
             .timelines
-            .retain(|it| it.is_stream || history.hints.subject.is_none());
+            .retain(|it| it.is_stream || !has_named);
+        if !is_anew {
+            self.tally = Some(Default::default());
+            return self.make_portable();
+        }
+        let history = std::mem::take(&mut self.history);
         *self = Columns {
             last_id: self.last_id,
             version: self.version + 1,

@@ -84,6 +84,20 @@ impl KeptSchemas {
         }));
     }
 
+    /// Lets the newest version of the named subject decode the earlier records too.
+    pub(crate) fn apply_newest_named(&mut self) {
+        let newest = self
+            .find(NAMED, Part::Value, usize::MAX)
+            .map(|it| Kept::clone(it));
+        self.forget_named();
+        self.schemas.extend(newest.map(|it| {
+            Arc::new(Kept {
+                since_generation: 0,
+                ..it
+            })
+        }));
+    }
+
     pub(crate) fn forget_named(&mut self) {
         self.schemas.retain(|it| it.id != NAMED.to_string());
     }

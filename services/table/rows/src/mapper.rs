@@ -18,7 +18,7 @@ use crate::plan::Plan;
 use crate::scanner::fields_of;
 use crate::shapes::portable_member;
 use crate::timeline::{Mapping, Mode};
-use crate::{Doubt, Error, Options, Row, Rules, Schemas, StoredRow};
+use crate::{Cause, Doubt, Error, Options, Row, Rules, Schemas, StoredRow};
 pub(crate) use versions::Place;
 use versions::Versions;
 
@@ -177,14 +177,8 @@ impl<'a> Mapper<'a> {
         let value = decode(Part::Value)?;
         let key = decode(Part::Key)?;
         let columns = &self.columns;
-        self.is_degraded = columns.has_typed_keys
-            && matches!(
-                key,
-                Decoded::Failed {
-                    is_unknown: true,
-                    ..
-                }
-            );
+        let lacks_key_schema = matches!(key, Decoded::Failed { is_unknown, .. } if is_unknown);
+        self.is_degraded = columns.has_typed_keys && lacks_key_schema;
         let value = match value {
             Decoded::Typed(shape, cell) => Content::Typed(shape, cell),
             // Binary values can look like a schema id.
@@ -202,6 +196,10 @@ impl<'a> Mapper<'a> {
             Decoded::Typed(shape, cell) => Content::Typed(shape, cell),
             _ => Content::plain(input.key, &mut self.values),
         };
+        if lacks_key_schema && self.columns.history.key_schema.is_some() {
+            self.doubts
+                .push((Doubt::of_rows(Cause::SchemaUnknown), input.timestamp_ms));
+        }
         self.map_contents(input, [&key, &value])
     }
 
@@ -276,6 +274,10 @@ impl<'a> Mapper<'a> {
     /// Maps a row of the table's files, with the values that it has.
     pub(crate) fn map_stored(&mut self, row: &StoredRow<'_>) -> Result<Arc<Plan>, Error> {
         self.clear(row.size_bytes);
+        if self.follows_changes() {
+            self.doubts
+                .push((Doubt::of_rows(Cause::SchemaUnknown), row.timestamp_ms()));
+        }
         let form = Form::Stored(row.values.keys().copied().collect());
         if !self.plans.contains_key(&form) {
             let mut members = row.members(&self.columns);

@@ -195,8 +195,7 @@ impl<'a> Scanner<'a> {
             identity.extend_from_slice(bytes);
             return Ok(Content::Null);
         };
-        let (id, name) = mapper.decoder.key_schema();
-        let schema = match id {
+        let schema = match mapper.decoder.key_id() {
             Some(SchemaId::Number(number)) => number as u64,
             Some(SchemaId::Guid(guid)) => guid.as_u64_pair().0,
             None => {
@@ -209,7 +208,11 @@ impl<'a> Scanner<'a> {
         // The columns of a primary key may be renamed. Other topics may have several kinds of keys.
         let is_named = !mapper.options.unwrap_debezium;
         identity.push(1);
-        put_bytes(if is_named { name.as_bytes() } else { &[] }, identity);
+        let name = match is_named {
+            true => mapper.decoder.simple_name(Part::Key),
+            false => mapper.decoder.full_name(Part::Key),
+        };
+        put_bytes(name.as_bytes(), identity);
         put_value((&shape, cell), is_named, &mapper.values, identity);
         let unmapped = mapper.values.put_unmapped();
         identity.extend_from_slice(mapper.values.bytes(unmapped));

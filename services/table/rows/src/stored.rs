@@ -144,7 +144,7 @@ fn datum_of(field: &Field, of: &Type, kind: &Kind, size_bytes: &mut usize) -> Re
 }
 
 /// Returns the member that feeds a column: the same column, or else the one that replaces it.
-fn member_of(fields: &Fields, column: &Column, is_same: bool) -> Member {
+pub(crate) fn member_of(fields: &Fields, column: &Column, is_same: bool) -> Member {
     let links = fields
         .links
         .iter()

@@ -28,7 +28,8 @@ pub(crate) struct Version {
     /// Outside a stream: the place of the schema in its registry, if it has an id.
     rank: Option<u64>,
     signature: u64,
-    /// In a stream: the columns of the primary key.
+    /// In a stream: the name of the key's type, and the columns of the primary key.
+    key_name: String,
     key: Vec<Member>,
     fields: Vec<Member>,
 }
@@ -42,16 +43,18 @@ impl Version {
     pub(crate) fn new(
         first: Order,
         rank: Option<u64>,
-        key: &[Member],
+        (key_name, key): (&str, &[Member]),
         fields: &[Member],
     ) -> Version {
         let typed = [key, fields]
             .map(|all| Vec::from_iter(all.iter().map(|it| (&it.name, &it.shape, &it.logical))));
-        let text = serde_json::to_vec(&(rank, typed)).expect("plain data can be written as JSON");
+        let text = serde_json::to_vec(&(rank, key_name, typed))
+            .expect("plain data can be written as JSON");
         Version {
             first,
             rank,
             signature: XxHash3_64::oneshot(&text),
+            key_name: key_name.to_owned(),
             key: key.to_vec(),
             fields: fields.to_vec(),
         }

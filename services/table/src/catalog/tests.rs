@@ -145,7 +145,11 @@ fn an_expired_token_is_replaced_and_the_prefix_comes_from_the_catalog() {
     ]);
     let login = "oauth.client.id=me oauth.client.secret=a&b oauth.scope=all";
     let catalog = open(&format!("url={url}/ warehouse=s3://w {login}"));
-    catalog.unwrap().unwrap().follow("t", &metadata, false).unwrap();
+    catalog
+        .unwrap()
+        .unwrap()
+        .follow("t", &metadata, false)
+        .unwrap();
     let requests = Vec::from_iter(requests.try_iter());
     for (at, text) in [
         (0, "POST /v1/oauth/tokens "),
@@ -168,7 +172,10 @@ fn errors_hide_the_token_and_redirects_are_not_followed() {
         let refusal = json!({"error": {"message": "hush is wrong"}});
         let (url, requests) = serve(vec![(status, refusal), (200, json!({}))]);
         let catalog = open(&format!("url={url} token=hush")).unwrap().unwrap();
-        let error = catalog.follow("t", &ours(1..=1), false).unwrap_err().summary();
+        let error = catalog
+            .follow("t", &ours(1..=1), false)
+            .unwrap_err()
+            .summary();
         assert!(error.ends_with(": [hidden] is wrong"), "{error}");
         let requests = Vec::from_iter(requests.try_iter());
         assert!(requests.len() == 1 && requests[0].contains("Bearer hush"));
@@ -182,7 +189,11 @@ fn requests_are_signed_for_the_region_and_the_service() {
     let catalog = open(&format!(
         "url={url} prefix=p {key} sigv4.region=r sigv4.service=s"
     ));
-    catalog.unwrap().unwrap().follow("t", &ours(1..=1), false).unwrap();
+    catalog
+        .unwrap()
+        .unwrap()
+        .follow("t", &ours(1..=1), false)
+        .unwrap();
     let request = requests.recv().unwrap();
     assert!(
         request.contains("AWS4-HMAC-SHA256 Credential=me/"),

@@ -92,7 +92,23 @@ fn a_key_with_a_new_schema_has_one_row_and_stays_deleted_when_its_tombstone_is_g
     node.run("topic trim t:0 --before 1 --yes")?;
     let node = node.restart()?;
     node.run("table rebuild t --wait")?;
-    node.has("3").map(drop)
+    node.has("3")?;
+
+    let vault = node.folder.path().join("vault");
+    let folder = reader::folder(&node.tables())?;
+    node.run(&format!("backup create {}", vault.display()))?;
+    node.run("topic delete t --yes")?;
+    node.run(&format!("backup restore {} --topics t", vault.display()))?;
+    eventually(|| node.run("table describe t"))?;
+    std::fs::remove_dir_all(folder)?;
+    node.has("3")?;
+
+    node.without_store(|| {
+        node.put(0, new.of(json!({"id": 1})), "")?;
+        node.put(1, new.of(json!({"id": 4})), "4")?;
+        node.run("topic trim t:0 --before 3 --yes").map(drop)
+    })?;
+    node.reports("may have removed deletes")
 }
 
 #[test]
@@ -130,10 +146,11 @@ fn a_state_table_follows_the_newest_schema_after_the_registry_has_lost_the_oldes
     )?;
     node.put(0, "3", second.of(json!({"total": 3, "b": 3, "c": 3})))?;
     node.has_fields(json!([
-        {"total": "1.5000", "b": 1, "c": 7, "x": null},
+        {"total": "1.5000", "b": 1, "c": 7, "x": 1},
         {"total": "2.1250", "b": 2, "c": 2, "x": 2},
         {"total": "3.0000", "b": 3, "c": 3, "x": null},
-    ]))
+    ]))?;
+    node.reports("column x was dropped and added again")
 }
 
 #[test]
@@ -221,6 +238,57 @@ fn values_without_an_id_take_the_named_subject_and_message() -> Result<()> {
         node.configure(STATE.0, STATE.1)?;
         node.put(0, "1", value)?;
         node.has_fields(json!([{"n": 7}]))?;
+        node.registry("DELETE", "/subjects/s", &json!({}))?;
+        node.run("table rebuild t --wait")?;
+        node.has_fields(json!([{"n": 7}]))?;
     }
     Ok(())
+}
+
+#[test]
+fn equal_keys_of_two_database_tables_are_two_rows_and_another_primary_key_is_reported() -> Result<()>
+{
+    let node = Node::start(&[STATE, ("ottla.table.format", "debezium")])?;
+    let record =
+        |name: &str, fields: &[Value]| json!({"type": "record", "name": name, "fields": fields});
+    let row = record("Row", &[field("id", "int"), field("no", "int")]);
+    let source = record("Source", &[field("table", "string")]);
+    let event = node.avro(
+        "t-value",
+        json!([
+            field("after", row),
+            field("source", source),
+            field("op", "string")
+        ]),
+    )?;
+    let insert = |table: &str, column: &str, row: Value| {
+        let key = record(&format!("{table}.Key"), &[field(column, "int")]);
+        let key = node.register("t-key", Format::Avro, &key.to_string())?;
+        let value = json!({"op": "c", "after": row, "source": {"table": table}});
+        node.put(0, key.of(json!({column: row[column]})), event.of(value))
+    };
+    insert("orders", "id", json!({"id": 1, "no": 5}))?;
+    insert("users", "id", json!({"id": 1, "no": 6}))?;
+    node.has_fields(json!([{"id": 1, "no": 5}, {"id": 1, "no": 6}]))?;
+    insert("users", "no", json!({"id": 2, "no": 1}))?;
+    node.reports("the primary key has changed")
+}
+
+#[test]
+fn a_rebuild_of_a_log_table_keeps_the_names_of_its_columns_and_its_large_integers() -> Result<()> {
+    let node = Node::start(&[LOG, ("ottla.table.value.infer", "true")])?;
+    let text = node.avro("t-value", json!([field("n", "string")]))?;
+    node.put(0, "1", json!({"n": i64::MAX}).to_string())?;
+    node.put(0, "2", text.of(json!({"n": "x"})))?;
+    let mut rows = vec![
+        json!({"n": i64::MAX, "n_2": null}),
+        json!({"n": null, "n_2": "x"}),
+    ];
+    node.has_fields(rows.clone().into())?;
+    node.run("topic trim t:0 --before 1 --yes")?;
+    node.put(0, "3", r#"{"n": 0.5}"#)?;
+    node.run("table rebuild t --wait")?;
+    rows.push(json!({"n": null, "n_2": null}));
+    node.wait_for_fields(rows.into())?;
+    node.reports("column n is NULL")
 }

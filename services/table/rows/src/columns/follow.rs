@@ -6,6 +6,7 @@ use ottla_schema::typed::{Identity, Member, Shape};
 
 use super::{Columns, Fields, Kind, names};
 use crate::shapes::portable_member;
+use crate::stored::member_of;
 use crate::timeline::FIELD_NAMED_KEY;
 
 pub(crate) fn has_field_named_key(members: &[Member]) -> bool {
@@ -35,6 +36,31 @@ impl Columns {
             _ => !fed.contains(id) || split.contains(id),
         };
         let unused = BTreeSet::from_iter(self.root.links.iter().filter(is_unused).map(|it| it.1));
+        self.remove(&unused)
+    }
+
+    /// Replaces the columns whose types not every engine reads. It also removes those for undecoded
+    /// values if a hint may now decode them; a row that still needs one adds it again.
+    pub(crate) fn make_portable(&mut self) {
+        let root = self.root.clone();
+        let hints = &self.history.hints;
+        let decodes_more = hints.infers || hints.subject.is_some();
+        for column in &root.columns {
+            let member = member_of(&root, column, false);
+            let portable = portable_member(&member);
+            let is_plain = [names::VALUE, names::VALUE_BYTES]
+                .map(|it| Identity::Added(it.to_owned()))
+                .contains(&member.identity);
+            if portable != member {
+                self.remove(&[column.id].into());
+                let _had_room_before = self.evolve(&[portable]);
+            } else if is_plain && decodes_more {
+                self.remove(&[column.id].into());
+            }
+        }
+    }
+
+    fn remove(&mut self, unused: &BTreeSet<i32>) -> bool {
         self.root.links.retain(|it| !unused.contains(&it.1));
         self.root.columns.retain(|it| !unused.contains(&it.id));
         self.version += u32::from(!unused.is_empty());

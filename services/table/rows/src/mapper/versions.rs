@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_protocol::schema_id::Part;
 use ottla_schema::typed::{Cell, Datum, Identity, Member, Shape};
 
 use super::{Content, MAX_PLANS, Mapper};
 use crate::debezium::{Event, Typed, is_placeholder};
 use crate::history::{History, Mappings};
+use crate::scanner::fields_of;
 use crate::timeline::{Feed, Mapping, Timeline, Version};
 use crate::{Cause, Doubt, Error, Input, Order, Rules};
 
@@ -75,16 +77,17 @@ impl Mapper<'_> {
             .known
             .entry(contents.map(Content::form))
             .or_insert_with(|| {
-                let (rank, name) = self.decoder.value_schema();
-                let version = match (event, contents[0].typed()) {
-                    (Some(_), Some((Shape::Struct(key), _))) => {
-                        Version::new(order, None, key, fields)
+                let key = match (event, contents[0].typed()) {
+                    (Some(_), Some((shape, _))) => {
+                        (self.decoder.full_name(Part::Key), fields_of(shape))
                     }
-                    _ => Version::new(order, rank.filter(|_| event.is_none()), &[], fields),
+                    _ => Default::default(),
                 };
+                let rank = self.decoder.value_rank().filter(|_| event.is_none());
+                let version = Version::new(order, rank, key, fields);
                 let name = match fields.first().map(|it| &it.identity) {
                     Some(Identity::Number(message, _)) => message.clone(),
-                    _ => name,
+                    _ => self.decoder.simple_name(Part::Value).to_owned(),
                 };
                 (version.into(), name, contents.map(Content::clone))
             });

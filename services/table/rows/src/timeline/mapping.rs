@@ -8,7 +8,7 @@ use super::{Step, Timeline, Version};
 use crate::columns::{can_share_column, names};
 use crate::debezium::is_computed;
 use crate::shapes::{is_widening, widened};
-use crate::{Cause, Doubt};
+use crate::{Cause, Doubt, Order};
 
 /// The identity of a database column that takes the name `key` from the record's key.
 pub(crate) const FIELD_NAMED_KEY: &str = "field key";
@@ -85,11 +85,28 @@ impl<'t> Lineage<'t> {
 impl Timeline {
     /// Returns a mapping for each version.
     pub(crate) fn mappings(&self, mode: Mode, renames: &[(String, String)]) -> Vec<Mapping> {
-        let lineages = self.lineages(mode, renames);
+        let lineages = self.lineages(renames);
         Vec::from_iter((0..self.versions.len()).map(|at| self.mapping(at, &lineages, mode)))
     }
 
-    fn lineages(&self, mode: Mode, renames: &[(String, String)]) -> Vec<Lineage<'_>> {
+    /// Returns the first event after the last change of the primary key. From then on, a new row may
+    /// have replaced an unrelated one whose old key had the same value.
+    pub(crate) fn key_change(&self, renames: &[(String, String)]) -> Option<Order> {
+        let steps = self.steps(renames).into_iter().skip(1);
+        let changed = self.versions.windows(2).zip(steps).rfind(|(pair, step)| {
+            let [old, new] = [&pair[0], &pair[1]];
+            let is_kept = |(before, after): (&Member, &Member)| {
+                let earlier = new.index_of(&after.name).and_then(|it| step[it]);
+                earlier.map_or(after, |it| &old.fields[it]).name == before.name
+                    && is_widening(&before.shape, &after.shape)
+            };
+            (&old.key_name, old.key.len()) != (&new.key_name, new.key.len())
+                || !old.key.iter().zip(&new.key).all(is_kept)
+        });
+        changed.map(|(pair, _)| pair[1].first)
+    }
+
+    fn lineages(&self, renames: &[(String, String)]) -> Vec<Lineage<'_>> {
         let mut all = Vec::<Lineage<'_>>::new();
         let mut current = Vec::new();
         for (at, step) in self.steps(renames).iter().enumerate() {
@@ -112,15 +129,11 @@ impl Timeline {
                 current.push(number);
             }
         }
-        // Without a name and ids, the versions may as well be different kinds of records.
-        let is_ranked = !self.source.is_empty() && self.versions.iter().all(|it| it.rank.is_some());
-        if self.is_stream || is_ranked && mode != Mode::Frozen {
-            let mut by_end = Vec::from_iter(&mut all);
-            by_end.sort_by_key(|it| it.end());
-            let mut names = BTreeSet::new();
-            for lineage in by_end.into_iter().rev() {
-                lineage.is_replaced = !names.insert(&lineage.last().name);
-            }
+        let mut by_end = Vec::from_iter(&mut all);
+        by_end.sort_by_key(|it| it.end());
+        let mut names = BTreeSet::new();
+        for lineage in by_end.into_iter().rev() {
+            lineage.is_replaced = !names.insert(&lineage.last().name);
         }
         all
     }
@@ -146,8 +159,14 @@ impl Timeline {
                         .doubts
                         .push((Doubt::new(&lineage.last().name, cause), time_of(at)));
                 }
-            } else if mode == Mode::Newest || lineage.is_replaced {
+            } else if mode == Mode::Newest || lineage.is_replaced && self.is_stream {
                 continue;
+            } else if lineage.is_replaced && lineage.field_in(at).is_some() {
+                // Producers run side by side, so the schema without the field may be another team's.
+                mapping.doubts.push((
+                    Doubt::new(&lineage.last().name, Cause::Returned),
+                    time_of(lineage.end()),
+                ));
             }
             let (member, feed) = self.output(lineage, at, mode);
             let is_needless = match &feed {
@@ -163,19 +182,6 @@ impl Timeline {
         }
         outputs.sort_by_key(|it| it.0);
         (mapping.members, mapping.feeds) = outputs.into_iter().map(|it| (it.1, it.2)).unzip();
-        let keeps_key = |(old, new): (&Member, &Member)| {
-            let lineage = version
-                .index_of(&old.name)
-                .map(|it| &lineages[mapping.lineages[it]]);
-            lineage.map_or(old, Lineage::last).name == new.name
-                && is_widening(&old.shape, &new.shape)
-        };
-        let key = &self.versions[newest].key;
-        if version.key.len() != key.len() || !version.key.iter().zip(key).all(keeps_key) {
-            mapping
-                .doubts
-                .push((Doubt::of_rows(Cause::KeyChanged), time_of(newest)));
-        }
         mapping
     }
 

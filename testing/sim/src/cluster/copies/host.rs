@@ -59,7 +59,7 @@ impl CopyHost {
                 tables: tables.map(|store| Tables::new(store.clone(), store.url())),
                 catalog: None,
             },
-            schemas: Arc::new(|_: &str| -> Box<dyn Schemas> { Box::new(NoSchemas) }),
+            schemas: Arc::new(|_: &str, _| -> Box<dyn Schemas> { Box::new(NoSchemas) }),
             source_options,
             address: LOOPBACK.parse::<SocketAddr>().ok(),
         });
