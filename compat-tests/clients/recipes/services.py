@@ -101,5 +101,5 @@ def broker(folder: Path) -> Iterator[Broker]:
     urls = [f"http://127.0.0.1:{one}" for one in (registry_port, http_port)]
     started = Broker(f"127.0.0.1:{port}", *urls)
     with running(command, folder / "broker.log"):
-        until("the broker", lambda: http(f"{started.registry}/subjects") == [])
+        until("the broker", lambda: http(f"{started.registry}/subjects") is not None)
         yield started
