@@ -23,6 +23,9 @@ use crate::progress::Meter;
 use crate::registry::archived::Schemas;
 use crate::registry::decoding::ColumnSchemas;
 
+/// Compaction or retention may remove records while they are being compared.
+const ATTEMPTS_MAX: u32 = 5;
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum TableCommand {
     /// Show where a topic's table is, and its newest snapshot
@@ -306,16 +309,22 @@ fn run_verify(args: &VerifyArgs, cluster: &mut Cluster, client: &ClientArgs) -> 
         meter.show("verifying", done, total);
         true
     };
-    let report = verify(
-        &store,
-        &head,
-        snapshot,
-        topic,
-        &mut Source {
-            brokers: &mut Remote::new(cluster).watched_by(watcher),
-            schemas: &mut ColumnSchemas::new(topic, Schemas::Registry, client),
-        },
-    )?;
+    let mut attempts = 0;
+    let report = loop {
+        let brokers = &mut Remote::new(cluster).watched_by(watcher);
+        let schemas = &mut ColumnSchemas::new(topic, Schemas::Registry, client);
+        attempts += 1;
+        match verify(
+            &store,
+            &head,
+            snapshot,
+            topic,
+            &mut Source { brokers, schemas },
+        ) {
+            Err(error) if error.reason == Reason::CutOutsideWindow && attempts < ATTEMPTS_MAX => {}
+            report => break report?,
+        }
+    };
     drop(meter);
     let mut doubts = doubts(topic, &properties, cluster);
     doubts.retain(|_| id == head.metadata.current_snapshot_id);

@@ -37,7 +37,10 @@ impl Partitioning {
             Partitioning::Day => 86_400_000,
             Partitioning::Hour => 3_600_000,
         };
-        let number = (timestamp_ms != -1).then(|| timestamp_ms.div_euclid(length_ms) as i32);
+        let number = timestamp_ms
+            .div_euclid(length_ms)
+            .clamp(i32::MIN.into(), i32::MAX.into());
+        let number = (timestamp_ms != -1).then_some(number as i32);
         Period { by: self, number }
     }
 

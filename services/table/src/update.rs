@@ -232,6 +232,11 @@ impl<'a> Update<'a> {
         }
         let earlier = if table.properties.definition.is_log() {
             self.begin_log(table, draft)?;
+            if self.is_full && !self.is_first {
+                // A rebuild also brings back what a shorter retention of the table has removed.
+                self.remaining = convert::all_records(self.cut, source.brokers)?;
+                table.properties.upkeep.expired_ms = 0;
+            }
             Earlier::of(table, columns)
         } else {
             let earlier = Earlier::of(table, columns);

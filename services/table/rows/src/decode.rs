@@ -136,8 +136,12 @@ impl<'a> Decoder<'a> {
 
     /// Returns the name of the last key's or value's type. In Debezium's keys, it names the table.
     pub(crate) fn full_name(&self, part: Part) -> &str {
-        self.last(part)
-            .map_or(&self.connect[part as usize].name, |it| &it.1.name)
+        match self.last(part) {
+            // Confluent's converter gives this name to a struct that has none.
+            Some((_, known)) if known.name.ends_with("ConnectDefault") => "",
+            Some((_, known)) => &known.name,
+            None => &self.connect[part as usize].name,
+        }
     }
 
     /// Returns that name without its namespace. Protobuf has the message's name in its members.
@@ -150,6 +154,12 @@ impl<'a> Decoder<'a> {
             .next()
             .filter(|_| !is_protobuf)
             .unwrap_or_default()
+    }
+
+    /// Whether the last value was Protobuf without an id, which also fits many wrong messages.
+    pub(crate) fn may_be_misread(&self) -> bool {
+        self.last(Part::Value)
+            .is_some_and(|(id, it)| id == NAMED && it.found.schema.format() == Format::Protobuf)
     }
 
     /// Returns the rank of the last value's schema. A newer schema has a higher rank.

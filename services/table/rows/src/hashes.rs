@@ -213,7 +213,10 @@ impl<'a> Checker<'a> {
     pub fn new(mut columns: Columns, options: Options, schemas: &'a mut dyn Schemas) -> Self {
         // A table of typed values may have taken others in its first commits.
         columns.has_plain_values = true;
-        Checker(Mapper::new(columns, options, schemas))
+        let mut mapper = Mapper::new(columns, options, schemas);
+        // An attempt with an undecoded key would look like a migration.
+        mapper.versions.is_closed = true;
+        Checker(mapper)
     }
 
     /// Returns whether the row with this hash from [`row_hashes`] is a faithful row of the record,

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ottla_schema::typed::Inferred;
+use ottla_schema::typed::{Identity, Inferred};
 use serde::{Deserialize, Serialize};
 
 use crate::kept::KeptSchemas;
@@ -51,6 +51,10 @@ pub struct History {
     pub(crate) truncate: Option<Order>,
     /// Identifies the schema of the first decoded key.
     pub(crate) key_schema: Option<u64>,
+    /// By the name of a key's type: the fields that all its versions have.
+    pub(crate) key_fields: BTreeMap<String, Vec<Identity>>,
+    /// Increases whenever earlier keys get another identity.
+    pub key_revision: u32,
     /// A key may have records with different bytes, or in different partitions. Compaction treats
     /// those as different keys, so it can remove a delete and keep the deleted record.
     pub has_scattered_keys: bool,

@@ -229,14 +229,17 @@ impl<'a> Mapper<'a> {
         let mapping = place.map(|it| Arc::clone(&self.versions.mappings[it.0][it.1]));
         let mapping = mapping.as_deref();
         let mut prefix = "/value/";
-        if let Some(event) = &event {
+        // Flattened events have placeholders too, but no earlier values are looked up for them.
+        if let Some(image) = image.filter(|_| self.follows_changes()) {
+            self.fill_unchanged(input, image, mapping)?;
+        }
+        if event.is_some() {
             prefix = if is_delete {
                 "/value/before/"
             } else {
                 "/value/after/"
             };
             if self.follows_changes() {
-                self.fill_unchanged(input, event.image, mapping)?;
                 self.values
                     .retain_unmapped(|it| !it.starts_with("/value/before/"));
             }
@@ -302,8 +305,6 @@ impl<'a> Mapper<'a> {
         if self.decoder.is_inferred && std::mem::take(&mut self.decoder.inferring.has_revised) {
             self.columns.retain_fed_by(&[fields]);
             self.columns.history.revision += 1;
-            // The new columns must exist before a stored row asks for the old types.
-            let _is_reported_with_the_row = self.columns.evolve(fields);
             self.plans.clear();
         }
     }

@@ -93,6 +93,9 @@ impl<'a> Rows<'a> {
             let input = Input::of_owned(stored.partition, &record);
             let mut has_row = false;
             if converts {
+                self.mapper.decode_value(&input)?;
+            }
+            if converts && !self.mapper.decoder.may_be_misread() {
                 self.map(&input, &mut |row: &Row<'_>| {
                     has_row = !row.is_errors;
                     if has_row { take(row) } else { Ok(()) }

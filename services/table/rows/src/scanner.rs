@@ -13,6 +13,8 @@ use crate::history::{History, Mappings};
 use crate::mapper::{Content, Mapper, Place};
 use crate::{Columns, Error, Input, Options, Order, Rules, Schemas};
 
+const MAX_KEY_TYPES: usize = 256;
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
     Value,
@@ -213,6 +215,9 @@ impl<'a> Scanner<'a> {
             false => mapper.decoder.full_name(Part::Key),
         };
         put_bytes(name.as_bytes(), identity);
+        if is_named {
+            omit_added_defaults(name, (&shape, cell), history, &mut mapper.values);
+        }
         put_value((&shape, cell), is_named, &mapper.values, identity);
         let unmapped = mapper.values.put_unmapped();
         identity.extend_from_slice(mapper.values.bytes(unmapped));
@@ -233,6 +238,42 @@ pub(crate) fn fields_of(shape: &Shape) -> &[Member] {
     match shape {
         Shape::Struct(members) => members,
         _ => &[],
+    }
+}
+
+fn first_identity(member: &Member) -> &Identity {
+    match &member.identity {
+        number @ Identity::Number(..) => number,
+        name => member.aliases.first().unwrap_or(name),
+    }
+}
+
+/// Sets a key's field to null if it has its default, and another version of the key lacks it.
+fn omit_added_defaults(name: &str, key: Typed<'_>, history: &mut History, values: &mut Values) {
+    let (Shape::Struct(members), Cell::Struct(first)) = key else {
+        return;
+    };
+    let name = match members.first().map(|it| &it.identity) {
+        Some(Identity::Number(message, _)) => message,
+        _ => name,
+    };
+    let own = || members.iter().map(first_identity);
+    let Some(shared) = history.key_fields.get_mut(name) else {
+        if history.key_fields.len() < MAX_KEY_TYPES {
+            history
+                .key_fields
+                .insert(name.to_owned(), own().cloned().collect());
+        }
+        return;
+    };
+    let lacking = shared.extract_if(.., |field| !own().any(|it| it == field));
+    history.key_revision += lacking.count() as u32;
+    for (slot, member) in (first as usize..).zip(members) {
+        if !shared.contains(first_identity(member))
+            && Datum::of(&member.shape, values.get(slot), values) == member.default
+        {
+            values.set(slot, Cell::Null);
+        }
     }
 }
 
@@ -269,11 +310,9 @@ fn put_value((shape, cell): Typed<'_>, is_named: bool, values: &Values, out: &mu
             let present = all.filter(|it| !is_named || it.1 != Cell::Null);
             Vec::from_iter(present.map(|(member, cell)| {
                 let mut label = Vec::new();
-                let _cannot_fail = match (&member.identity, member.aliases.first()) {
-                    _ if !is_named => Ok(()),
-                    (number @ Identity::Number(..), _) => write!(label, "{number:?}"),
-                    (name, alias) => write!(label, "{:?}", alias.unwrap_or(name)),
-                };
+                if is_named {
+                    let _cannot_fail = write!(label, "{:?}", first_identity(member));
+                }
                 alone(&member.shape, cell, label)
             }))
         }

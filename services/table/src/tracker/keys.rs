@@ -33,6 +33,8 @@ pub(super) struct Keys {
     truncate: Option<Order>,
     /// If the index has keys whose schemas were unknown: the number of known key schemas then.
     unknown_with: Option<usize>,
+    /// The revision of the keys' identities that the index has.
+    revision: Option<u32>,
 }
 
 #[derive(Clone, Copy)]
@@ -67,6 +69,7 @@ impl Keys {
             deleted: Vec::new(),
             truncate: None,
             unknown_with: None,
+            revision: None,
         }
     }
 
@@ -81,6 +84,9 @@ impl Keys {
             .values
             .resize_with(records.len(), Offsets::default);
         self.deleted.resize(records.len(), None);
+        let revision = *self
+            .revision
+            .get_or_insert_with(|| scanner.columns().history.key_revision);
         let mut updates = Vec::new();
         let mut pages = Pages::of(cut, records);
         while let Some(page) = pages.next(brokers)? {
@@ -112,7 +118,9 @@ impl Keys {
             }
         }
         let key_schemas = scanner.columns().history.key_schema_count();
-        if self.unknown_with.is_some_and(|count| count != key_schemas) {
+        if self.unknown_with.is_some_and(|count| count != key_schemas)
+            || revision != scanner.columns().history.key_revision
+        {
             return Err(Failure::Outdated);
         }
         self.unknown_with = self

@@ -82,6 +82,10 @@ impl Database {
 
     pub(super) fn change_a_row(&mut self) {
         let id = self.random.random_range(0..12);
+        self.change_row(id);
+    }
+
+    pub(super) fn change_row(&mut self, id: i32) {
         let old = self.rows.remove(&id);
         if old.is_some() && self.random.random_ratio(1, 4) {
             return self.send("d", Some(id), &Value::Null);

@@ -136,3 +136,21 @@ fn a_table_of_level_1_gets_the_right_rows_and_keeps_its_columns_until_a_rebuild(
     world.commit(&mut committer, FOREVER)?;
     check(&world, &database)
 }
+
+#[test]
+fn many_placeholders_do_not_change_how_verify_converts_other_rows() -> Result<()> {
+    let (mut world, _broker, _folder) = World::start("state")?;
+    world.format = "debezium";
+    let mut database = Database::new(1);
+    (0..4_000).for_each(|number| database.change_row(number / 2));
+    database
+        .columns
+        .push(serde_json::json!({"field": "b", "type": "int32", "default": 7}));
+    for row in database.rows.values_mut() {
+        row.insert("b".to_owned(), 7.into());
+    }
+    database.change_a_row();
+    produce(&world, database.events.drain(..))?;
+    world.commit(&mut world.healthy()?, FOREVER)?;
+    check(&world, &database)
+}

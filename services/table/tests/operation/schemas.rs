@@ -292,3 +292,57 @@ fn a_rebuild_of_a_log_table_keeps_the_names_of_its_columns_and_its_large_integer
     node.wait_for_fields(rows.into())?;
     node.reports("column n is NULL")
 }
+
+#[test]
+fn a_key_that_gains_a_field_with_a_default_keeps_its_row() -> Result<()> {
+    let node = Node::start(&[STATE])?;
+    let with_default = |name| json!({"name": name, "type": "int", "default": 0});
+    let old = node.avro("t-key", json!([field("id", "int")]))?;
+    let new = node.avro("t-key", json!([with_default("id"), with_default("region")]))?;
+    node.put(0, new.of(json!({"id": 0, "region": 0})), "1")?;
+    node.put(0, new.of(json!({"id": 0, "region": 1})), "2")?;
+    node.has("1 2")?;
+    node.put(0, old.of(json!({"id": 0})), "3")?;
+    node.has("2 3").map(drop)
+}
+
+#[test]
+fn a_nested_field_of_another_type_gets_the_second_column_and_a_placeholder_is_named() -> Result<()>
+{
+    let node = Node::start(&[STATE])?;
+    let version = |of: &str| {
+        let inner = json!({"type": "record", "name": "S", "fields": [field("p", of)]});
+        node.avro(
+            "t-value",
+            json!([field("s", inner), field("big", "string")]),
+        )
+    };
+    node.put(
+        0,
+        "1",
+        version("int")?.of(json!({"s": {"p": 1}, "big": "b"})),
+    )?;
+    let flattened = json!({"s": {"p": "x"}, "big": "__debezium_unavailable_value"});
+    node.put(0, "2", version("string")?.of(flattened))?;
+    node.wait_for_fields(json!([
+        {"s": {"p": 1, "p_2": null}, "big": "b"},
+        {"s": {"p": null, "p_2": "x"}, "big": null},
+    ]))?;
+    node.reports("column big is NULL")
+}
+
+#[test]
+fn a_wrong_message_does_not_replace_the_only_copy_of_a_value() -> Result<()> {
+    let node = Node::start(&[LOG])?;
+    node.register(
+        "s",
+        Format::Protobuf,
+        "syntax = \"proto3\"; message A { bool b = 1; }",
+    )?;
+    node.put(0, "1", "\x08\x07")?;
+    node.has("\x08\x07")?;
+    node.run("topic trim t:0 --before 1 --yes")?;
+    node.configure("ottla.table.value.subject", "s")?;
+    node.run("table rebuild t --wait")?;
+    node.has("\x08\x07").map(drop)
+}

@@ -58,6 +58,9 @@ fn retention_removes_the_old_rows_of_a_log_table_with_and_without_partitions() -
         node.run("topic config t --set ottla.table.retention.ms=2d")?;
         node.has("1 3")?;
         node.has_in_no_file("outdated")?;
+        node.run("topic config t --reset ottla.table.retention.ms")?;
+        node.run("table rebuild t --wait")?;
+        node.has("1 outdated 3")?;
     }
     Ok(())
 }

@@ -36,7 +36,13 @@ impl Columns {
             _ => !fed.contains(id) || split.contains(id),
         };
         let unused = BTreeSet::from_iter(self.root.links.iter().filter(is_unused).map(|it| it.1));
-        self.remove(&unused)
+        let has_removed = self.remove(&unused);
+        // The oldest version gets the names without a suffix.
+        for members in rows.iter().filter(|_| has_removed) {
+            let _is_reported_with_the_row =
+                self.evolve(&Vec::from_iter(members.iter().map(portable_member)));
+        }
+        has_removed
     }
 
     /// Replaces the columns whose types not every engine reads. It also removes those for undecoded

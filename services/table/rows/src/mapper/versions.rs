@@ -29,6 +29,8 @@ pub(crate) struct Versions {
     last: Option<Arc<Version>>,
     /// The number of changes after which earlier events may belong to another version.
     pub(crate) migrations: usize,
+    /// No version is added.
+    pub(crate) is_closed: bool,
 }
 
 impl Versions {
@@ -107,6 +109,7 @@ impl Mapper<'_> {
         let at = at.unwrap_or(timelines.len());
         let index = match timelines.get(at).map_or(Err(0), |it| it.find(like, &order)) {
             Ok(index) => return Some((at, index)),
+            Err(_) if versions.is_closed => return None,
             Err(index) => index,
         };
         if versions.mappings.iter().map(Vec::len).sum::<usize>() >= MAX_VERSIONS {
