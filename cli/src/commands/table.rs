@@ -11,7 +11,7 @@ use ottla_protocol::types::TopicId;
 use ottla_state::time_text;
 use ottla_store::MarkerKind;
 use ottla_table::metadata::{Snapshot, summary};
-use ottla_table::verify::{Report, Verdict, verify};
+use ottla_table::verify::{Report, Verdict, is_overtaken, verify};
 use ottla_table::{Gap, Head, Noted, Part, Properties, Source, TableStore, Tables};
 
 use super::backup::store_options;
@@ -24,7 +24,8 @@ use crate::registry::archived::Schemas;
 use crate::registry::decoding::ColumnSchemas;
 
 /// Compaction or retention may remove records while they are being compared.
-const ATTEMPTS_MAX: u32 = 5;
+const ATTEMPTS_MAX: u32 = 20;
+const RETRY_DELAY: std::time::Duration = std::time::Duration::from_secs(1);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TableCommand {
@@ -321,7 +322,9 @@ fn run_verify(args: &VerifyArgs, cluster: &mut Cluster, client: &ClientArgs) -> 
             topic,
             &mut Source { brokers, schemas },
         ) {
-            Err(error) if error.reason == Reason::CutOutsideWindow && attempts < ATTEMPTS_MAX => {}
+            Err(error) if is_overtaken(&error) && attempts < ATTEMPTS_MAX => {
+                std::thread::sleep(RETRY_DELAY)
+            }
             report => break report?,
         }
     };

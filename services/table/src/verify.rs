@@ -20,6 +20,12 @@ use crate::tracker::Tracker;
 use crate::{damaged, unconvertible};
 
 const LISTED_MAX: usize = 20;
+const NOT_COMPARABLE: &str = "cannot be compared";
+
+/// Whether [`verify`] has failed because the topic removed records while they were being read.
+pub fn is_overtaken(error: &Error) -> bool {
+    error.reason == Reason::CutOutsideWindow && !error.what.ends_with(NOT_COMPARABLE)
+}
 
 #[derive(Debug, Default)]
 pub struct Report {
@@ -96,7 +102,7 @@ pub fn verify(
     let options = properties.definition.options();
     let snapshot = &store.with_lists(snapshot)?;
     let not_comparable = |why: &str, hint: &str| {
-        let what = format!("snapshot {} cannot be compared", snapshot.snapshot_id);
+        let what = format!("snapshot {} {NOT_COMPARABLE}", snapshot.snapshot_id);
         Err(
             Error::new(Reason::CutOutsideWindow, ErrorKind::NotFound, what)
                 .why(why)
