@@ -190,6 +190,7 @@ fn readers_agree_with_a_replay_in_a_directory_and_in_another_catalog() -> Result
     // A reader that is given only the folder finds the newest version by its hint.
     let loaded = Loaded::from_broker(&broker.http_address(), STATE)?;
     let location = loaded.0["metadata"]["location"].as_str().unwrap();
+    let location = location.strip_prefix("file://").context("no URI")?;
     eventually(|| {
         let hint = std::fs::read_to_string(format!("{location}/metadata/version-hint.text"))?;
         ensure!(loaded.current()["sequence-number"].as_i64() <= hint.parse().ok());

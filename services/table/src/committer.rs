@@ -220,7 +220,7 @@ impl Committer {
         }
     }
 
-    /// Returns the table of the topic that this one was restored from, if this one has none yet. Its
+    /// Returns the table of the topic that this one was restored from, if this one has none. Its
     /// files are copied, because the other topic may still exist. The number is its commit time.
     fn table_before_restore(
         &self,

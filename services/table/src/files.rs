@@ -239,7 +239,7 @@ impl Files {
     }
 
     /// Removes the files of a state table that are mostly deleted, or small and many. It adds their
-    /// live records to `again`, which the commit must write anew. `must_purge` removes all files with
+    /// live records to `again`, which the commit must write anew. `must_purge` removes those with
     /// a deleted row.
     pub(crate) fn remove_wasteful(
         &mut self,

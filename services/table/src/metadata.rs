@@ -195,7 +195,7 @@ impl Metadata {
         schema
     }
 
-    /// The table has all specs up to the highest that it has used, because a catalog numbers them in
+    /// The table has all specs up to the highest that it has used. A catalog numbers them in
     /// their order.
     pub(crate) fn set_partitioning(&mut self, by: Partitioning) {
         self.default_spec_id = by as i32;

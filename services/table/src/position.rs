@@ -138,7 +138,7 @@ impl Position {
         self.0.iter().map(|one| one.end).collect()
     }
 
-    /// Marks the offsets from the first of these records on as unread, so that the next step has them.
+    /// Marks the offsets from the first of these records on as unread, for the next step.
     pub(crate) fn postpone(&mut self, records: &[Offsets]) {
         for (one, records) in self.0.iter_mut().zip(records) {
             if let Some(first) = records.first() {

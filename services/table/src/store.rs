@@ -149,7 +149,7 @@ impl Head {
         }
     }
 
-    /// Returns the number of records that the first commit has yet to convert. Engines get the table
+    /// Returns how many records the first commit has yet to convert. Engines get the table
     /// only when that is 0.
     pub fn backlog(&self) -> u64 {
         let current = self.metadata.current();

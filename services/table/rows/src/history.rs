@@ -174,7 +174,7 @@ impl Columns {
         }
     }
 
-    /// Prepares for a conversion of all records. With `is_anew`, it chooses the columns as a new table
+    /// Prepares for a conversion of all records. With `is_anew`, it chooses columns as a new table
     /// does. Otherwise they keep their names, which would depend on the order of the rows.
     pub fn restart(&mut self, is_anew: bool) {
         self.history.schemas.apply_newest_named();

@@ -43,7 +43,7 @@ pub(crate) fn widened(ours: &Shape, theirs: &Shape, is_newer: bool) -> Shape {
         (Shape::Primitive(ours), Shape::Primitive(theirs)) => {
             Shape::Primitive(match (*ours, *theirs) {
                 (Int | Long, Float | Double) | (Float, Int | Long) => Double,
-                // Iceberg could promote these in place, but some engines then filter old files wrongly.
+                // Some engines filter old files wrongly after a promotion in place.
                 (Int, Long) | (Float, Double) => *theirs,
                 (Decimal(digits, scale), Decimal(other_digits, other_scale)) => {
                     let whole = (digits - scale).max(other_digits - other_scale);

@@ -246,8 +246,7 @@ fn values_without_an_id_take_the_named_subject_and_message() -> Result<()> {
 }
 
 #[test]
-fn equal_keys_of_two_database_tables_are_two_rows_and_another_primary_key_is_reported() -> Result<()>
-{
+fn equal_keys_of_two_tables_are_two_rows_and_another_primary_key_is_reported() -> Result<()> {
     let node = Node::start(&[STATE, ("ottla.table.format", "debezium")])?;
     let record =
         |name: &str, fields: &[Value]| json!({"type": "record", "name": name, "fields": fields});

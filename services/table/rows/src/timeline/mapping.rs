@@ -89,7 +89,7 @@ impl Timeline {
         Vec::from_iter((0..self.versions.len()).map(|at| self.mapping(at, &lineages, mode)))
     }
 
-    /// Returns the first event after the last change of the primary key. From then on, a new row may
+    /// Returns the first event after the last change of the primary key. After it, a new row may
     /// have replaced an unrelated one whose old key had the same value.
     pub(crate) fn key_change(&self, renames: &[(String, String)]) -> Option<Order> {
         let steps = self.steps(renames).into_iter().skip(1);
@@ -162,7 +162,7 @@ impl Timeline {
             } else if mode == Mode::Newest || lineage.is_replaced && self.is_stream {
                 continue;
             } else if lineage.is_replaced && lineage.field_in(at).is_some() {
-                // Producers run side by side, so the schema without the field may be another team's.
+                // The schema without the field may be that of another producer.
                 mapping.doubts.push((
                     Doubt::new(&lineage.last().name, Cause::Returned),
                     time_of(lineage.end()),
