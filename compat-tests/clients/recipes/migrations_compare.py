@@ -94,7 +94,9 @@ def compare(cluster: Cluster, database: Postgres, table: Table) -> Differences:
     assert not faults, "\n".join([f"{len(faults)} wrong cells:", *faults[:12]])
     expect("the number of errors", described["errors"], 0)
     verified = single(cluster.ottla("table", "verify", table.topic))
-    verdicts = ["may differ"] if found else ["may differ", "equal", "equal where compared"]
+    # Nothing is compared if the last event of every row has a placeholder.
+    sound = ["equal", "equal where compared", "nothing compared"]
+    verdicts = ["may differ"] if found else ["may differ", *sound]
     assert verified["verdict"] in verdicts, f"{list(found)} differ, and verify says {verified}"
     if found:
         health = cluster.run("cluster", "health").stderr
