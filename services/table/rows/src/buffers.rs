@@ -38,24 +38,12 @@ impl Buffers {
         Buffers(schema.columns().iter().map(Buffer::new).collect())
     }
 
-    /// Makes room for as many bytes as another row group has, so that they are not copied as they
-    /// grow.
-    pub(crate) fn reserve_like(&mut self, full: &Buffers) {
-        for (ours, theirs) in self.0.iter_mut().zip(&full.0) {
-            if let (Data::Bytes(ours, _), Data::Bytes(theirs, _)) = (&mut ours.data, &theirs.data) {
-                ours.reserve(theirs.len() + theirs.len() / 8);
-            }
-        }
-    }
-
     pub(crate) fn add(&mut self, row: &Row<'_>) {
         for (member, node) in &row.plan.root {
             self.put(node, row.cell(*member), 0, row.values);
         }
     }
 
-    /// Most cells are leaves, which need no recursive call.
-    #[inline(always)]
     fn put(&mut self, node: &Node, cell: Cell, repetition: i16, values: &Values) {
         match (&node.step, cell) {
             (_, Cell::Null) => self.put_levels(node, node.defined - 1, repetition),
@@ -64,13 +52,6 @@ impl Buffers {
                 buffer.put_levels(node.defined, repetition);
                 buffer.data.put(cell, values);
             }
-            _ => self.put_nested(node, cell, repetition, values),
-        }
-    }
-
-    fn put_nested(&mut self, node: &Node, cell: Cell, repetition: i16, values: &Values) {
-        match (&node.step, cell) {
-            (Step::Leaf, _) => unreachable!("a leaf is not nested"),
             (Step::Struct(children), _) => {
                 for (member, child) in children {
                     let cell = member.map_or(Cell::Null, |index| values.member(cell, index));

@@ -89,7 +89,6 @@ impl ParquetFile {
     fn write_group(&mut self) -> Result<(), Error> {
         let output = self.encoder.take()?;
         let full = std::mem::replace(&mut self.buffers, Buffers::new(output.schema_descr()));
-        self.buffers.reserve_like(&full);
         self.encoded_bytes = [self.encoded_bytes[1], output.bytes_written()];
         self.encoder = match self.is_of_table {
             true => Encoder::start(full, output)?,
