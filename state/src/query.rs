@@ -185,6 +185,9 @@ pub enum Want {
     Records {
         offsets: Offsets,
         max_bytes: u32,
+        /// From feature level 2: each value that is not null is sent as an empty one.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        empties_values: bool,
     },
     /// Like `Records`, but without values and headers, and with append times as timestamps. Records
     /// that compaction has removed are omitted.

@@ -239,30 +239,35 @@ impl fmt::Display for Name {
 }
 
 /// An error whose path is built while it propagates, so that the success path has no overhead.
-pub(crate) struct PathError {
+/// It is boxed to keep results small.
+pub(crate) struct PathError(Box<ErrorAt>);
+
+struct ErrorAt {
     reason: String,
     /// The path elements, innermost first.
     steps: Vec<String>,
 }
 
 impl<T: Into<String>> From<T> for PathError {
+    #[cold]
     fn from(reason: T) -> PathError {
-        PathError {
+        PathError(Box::new(ErrorAt {
             reason: reason.into(),
             steps: Vec::new(),
-        }
+        }))
     }
 }
 
 impl PathError {
     pub(crate) fn within(mut self, step: &str) -> PathError {
-        self.steps.push(brief(step));
+        self.0.steps.push(brief(step));
         self
     }
 }
 
 impl From<PathError> for crate::Invalid {
-    fn from(PathError { reason, steps }: PathError) -> crate::Invalid {
+    fn from(error: PathError) -> crate::Invalid {
+        let ErrorAt { reason, steps } = *error.0;
         crate::Invalid(if steps.is_empty() {
             reason
         } else {

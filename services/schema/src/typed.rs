@@ -17,7 +17,7 @@ use crate::{Invalid, Parsed, Schema, avro, protobuf};
 pub use connect::ConnectReader;
 pub use datum::Datum;
 pub use inferred::{Inferred, InferringReader};
-pub use values::{Cell, Tolerance, Values};
+pub use values::{Cell, Pair, Tolerance, Values};
 
 /// Types that are nested more deeply become JSON text.
 const MAX_DEPTH: usize = 16;

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use ottla_client::error::Outcome;
 use ottla_rows::{DataFile, Rules};
+use ottla_store::Call;
 
 use crate::manifest::{Content, Entry, Form, Status, encode_stats};
 use crate::period::Period;
@@ -19,6 +20,8 @@ pub(crate) struct Draft {
     pub(crate) scratch: PathBuf,
     rules: Rules,
     written: Vec<(Part, String)>,
+    /// The write of the last file, which goes on while the next one is prepared.
+    writing: Option<Call<()>>,
 }
 
 impl Draft {
@@ -31,6 +34,7 @@ impl Draft {
             // Programs that read JSON numbers as doubles keep every digit of such an id.
             snapshot_id: (u64::from_le_bytes(ottla_platform::random_bytes()) >> 12) as i64 + 1,
             written: Vec::new(),
+            writing: None,
         }
     }
 
@@ -53,11 +57,22 @@ impl Draft {
 
     /// Writes a file, and returns its location.
     pub(crate) fn write(&mut self, part: Part, path: &str, bytes: Bytes) -> Outcome<String> {
+        let location = self.start_write(part, path, bytes)?;
+        self.finish_write().map(|()| location)
+    }
+
+    fn start_write(&mut self, part: Part, path: &str, bytes: Bytes) -> Outcome<String> {
+        self.finish_write()?;
         self.written.push((part, path.to_owned()));
-        self.store.write(part, path, bytes)?;
+        self.writing = Some(self.store.start_write(part, path, bytes));
         Ok(format!("{}/{path}", self.location(part)))
     }
 
+    fn finish_write(&mut self) -> Outcome {
+        Ok(self.writing.take().map_or(Ok(()), Call::wait)?)
+    }
+
+    /// The file can be read only after the next write, which also reports its failure.
     pub(crate) fn write_parquet(
         &mut self,
         part: Part,
@@ -75,7 +90,7 @@ impl Draft {
             sequence_number: self.version,
             content,
             period,
-            location: self.write(part, &path, file.bytes.clone())?,
+            location: self.start_write(part, &path, file.bytes.clone())?,
             rows: file.rows,
             size_bytes: file.bytes.len() as u64,
             stats: encode_stats(file),
@@ -83,14 +98,16 @@ impl Draft {
     }
 
     /// Checks that the files exist. A mount may have been away while they were written.
-    pub(crate) fn check(&self) -> Outcome {
+    pub(crate) fn check(&mut self) -> Outcome {
+        self.finish_write()?;
         let read =
             |(part, path): &(Part, String)| self.store.read_range(*part, path, 0..1).map(drop);
         self.written.iter().try_for_each(read)
     }
 
     /// Deletes the files of a commit that was never attempted. A sweep gets those that remain.
-    pub(crate) fn discard(self) {
+    pub(crate) fn discard(mut self) {
+        let _is_deleted_anyway = self.finish_write();
         let delete = |(part, path): &(Part, String)| self.store.delete(*part, path);
         let _is_swept_later = self.written.iter().try_for_each(delete);
     }

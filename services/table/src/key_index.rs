@@ -17,6 +17,11 @@ const GROWTH: u64 = 4;
 
 /// The hash of a key, and its record.
 pub(crate) type Item = (u128, Order);
+type Encoded = [u8; ITEM_BYTES];
+
+/// Finds hashes in ascending order. For each run, it has the number of the next block, and the
+/// block before that.
+pub(crate) struct Lookup<'a>(Vec<(&'a Run, usize, Vec<Encoded>)>);
 
 pub(crate) struct KeyIndex {
     folder: PathBuf,
@@ -39,23 +44,9 @@ impl KeyIndex {
         }
     }
 
-    /// Returns the records of hashes that are in ascending order.
-    pub(crate) fn get(&self, hashes: &[u128]) -> io::Result<Vec<Option<Order>>> {
-        let mut found = vec![None; hashes.len()];
-        for run in self.runs.iter().rev() {
-            let mut number = 0;
-            let mut block = Vec::new();
-            let unknown = hashes.iter().zip(&mut found);
-            for (hash, found) in unknown.filter(|(_, found)| found.is_none()) {
-                if run.firsts.get(number).is_some_and(|next| next <= hash) {
-                    number = run.firsts.partition_point(|first| first <= hash);
-                    block = run.block(number - 1)?;
-                }
-                let at = block.binary_search_by_key(hash, |item: &Item| item.0);
-                *found = at.ok().map(|at| block[at].1);
-            }
-        }
-        Ok(found)
+    pub(crate) fn lookup(&self) -> Lookup<'_> {
+        let newest_first = self.runs.iter().rev();
+        Lookup(newest_first.map(|run| (run, 0, Vec::new())).collect())
     }
 
     /// Returns all items, including some that later ones have replaced.
@@ -66,18 +57,66 @@ impl KeyIndex {
     /// Adds items that are in ascending order. Older items may be dropped unless `is_needed`.
     pub(crate) fn put(
         &mut self,
-        items: &[Item],
+        items: impl ExactSizeIterator<Item = Item>,
         is_needed: impl Fn(&Order) -> bool,
     ) -> io::Result<()> {
-        let mut run = Run::write(&self.folder, items.iter().copied().map(Ok))?;
-        while let Some(older) = self.runs.pop_if(|older| older.len <= run.len * GROWTH) {
-            let merged = merge(older.items(), run.items());
-            let needed = merged.filter(|item| item.as_ref().map_or(true, |it| is_needed(&it.1)));
-            run = Run::write(&self.folder, needed)?;
+        let mut len = items.len() as u64;
+        let mut merged_runs = Vec::new();
+        while let Some(older) = self.runs.pop_if(|older| older.len <= len * GROWTH) {
+            len += older.len;
+            merged_runs.push(older);
         }
-        self.runs.push(run);
+        let mut merged: Box<dyn Iterator<Item = io::Result<Item>>> = Box::new(items.map(Ok));
+        for older in &merged_runs {
+            merged = Box::new(merge(older.items(), merged));
+        }
+        let needed = merged.filter(|item| item.as_ref().map_or(true, |it| is_needed(&it.1)));
+        self.runs.push(Run::write(&self.folder, needed)?);
         Ok(())
     }
+}
+
+impl Lookup<'_> {
+    /// Returns the record of a hash. It must not be smaller than the hash of the call before.
+    pub(crate) fn get(&mut self, hash: u128) -> io::Result<Option<Order>> {
+        for (run, next, block) in &mut self.0 {
+            if run.firsts.get(*next).is_some_and(|first| *first <= hash) {
+                *next = run.firsts.partition_point(|first| *first <= hash);
+                run.read_block(*next - 1, block)?;
+            }
+            if let Ok(at) = block.binary_search_by_key(&hash, |it| decode(it).0) {
+                return Ok(Some(decode(&block[at]).1));
+            }
+        }
+        Ok(None)
+    }
+}
+
+fn encode((hash, record): &Item) -> Encoded {
+    let numbers = [
+        record.offset,
+        record.timestamp_ms,
+        record.source_ms,
+        record.source_position,
+    ];
+    let mut bytes = [0; ITEM_BYTES];
+    bytes[..16].copy_from_slice(&hash.to_le_bytes());
+    bytes[16..48].copy_from_slice(numbers.map(i64::to_le_bytes).as_flattened());
+    bytes[48..].copy_from_slice(&record.partition.to_le_bytes());
+    bytes
+}
+
+#[inline]
+fn decode(bytes: &Encoded) -> Item {
+    let number = |at: usize| i64::from_le_bytes(bytes.as_chunks().0[at]);
+    let record = Order {
+        offset: number(2),
+        timestamp_ms: number(3),
+        source_ms: number(4),
+        source_position: number(5),
+        partition: i32::from_le_bytes(bytes.as_chunks().0[12]),
+    };
+    (u128::from_le_bytes(bytes.as_chunks().0[0]), record)
 }
 
 impl Run {
@@ -86,58 +125,31 @@ impl Run {
         let mut len = 0;
         let mut firsts = Vec::new();
         for item in items {
-            let (hash, record) = item?;
+            let item = item?;
             if len % BLOCK_ITEMS as u64 == 0 {
-                firsts.push(hash);
+                firsts.push(item.0);
             }
-            out.write_all(&hash.to_le_bytes())?;
-            out.write_all(&record.partition.to_le_bytes())?;
-            let numbers = [
-                record.offset,
-                record.timestamp_ms,
-                record.source_ms,
-                record.source_position,
-            ];
-            out.write_all(numbers.map(i64::to_le_bytes).as_flattened())?;
+            out.write_all(&encode(&item))?;
             len += 1;
         }
         let file = out.into_inner()?;
         Ok(Run { file, len, firsts })
     }
 
-    fn block(&self, number: usize) -> io::Result<Vec<Item>> {
+    fn read_block(&self, number: usize, block: &mut Vec<Encoded>) -> io::Result<()> {
         let first = (number * BLOCK_ITEMS) as u64;
         let count = (self.len - first).min(BLOCK_ITEMS as u64) as usize;
-        let mut bytes = [0; BLOCK_ITEMS * ITEM_BYTES];
-        let bytes = &mut bytes[..count * ITEM_BYTES];
-        self.file.read_exact_at(bytes, first * ITEM_BYTES as u64)?;
-        let item = |bytes: &[u8]| {
-            let (hash, rest) = bytes.split_first_chunk()?;
-            let (partition, numbers) = rest.split_first_chunk()?;
-            let numbers = numbers.as_chunks().0.first_chunk()?;
-            let [offset, timestamp_ms, source_ms, source_position] =
-                numbers.map(i64::from_le_bytes);
-            let record = Order {
-                partition: i32::from_le_bytes(*partition),
-                offset,
-                timestamp_ms,
-                source_ms,
-                source_position,
-            };
-            Some((u128::from_le_bytes(*hash), record))
-        };
-        let mut items = Vec::with_capacity(count);
-        items.extend(bytes.chunks_exact(ITEM_BYTES).filter_map(item));
-        Ok(items)
+        block.resize(count, [0; ITEM_BYTES]);
+        (self.file).read_exact_at(block.as_flattened_mut(), first * ITEM_BYTES as u64)
     }
 
     fn items(&self) -> impl Iterator<Item = io::Result<Item>> {
-        (0..self.firsts.len()).flat_map(|number| {
-            let (items, error) = match self.block(number) {
-                Ok(items) => (items, None),
-                Err(error) => (Vec::new(), Some(Err(error))),
-            };
-            items.into_iter().map(Ok).chain(error)
+        let mut block = Vec::new();
+        (0..self.len as usize).map(move |at| {
+            if at % BLOCK_ITEMS == 0 {
+                self.read_block(at / BLOCK_ITEMS, &mut block)?;
+            }
+            Ok(decode(&block[at % BLOCK_ITEMS]))
         })
     }
 }
@@ -185,11 +197,12 @@ mod tests {
             };
             let items = (0..count).map(|_| (random.random_range(0..20_000), record));
             let items = BTreeMap::from_iter(items);
-            let hashes = Vec::from_iter(items.keys().copied());
-            let expected = Vec::from_iter(hashes.iter().map(|hash| map.get(hash).copied()));
-            assert_eq!(index.get(&hashes).unwrap(), expected);
+            let mut lookup = index.lookup();
+            for hash in items.keys() {
+                assert_eq!(lookup.get(*hash).unwrap(), map.get(hash).copied());
+            }
             map.extend(items.clone());
-            index.put(&Vec::from_iter(items), |_| true).unwrap();
+            index.put(items.into_iter(), |_| true).unwrap();
             assert!(index.runs.len() <= 9, "{} runs", index.runs.len());
         }
         assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_protocol::batch::checksum;
 use ottla_protocol::types::TopicId;
-use ottla_store::{Store, StoreError, Threads};
+use ottla_store::{Call, Store, StoreError, Threads};
 use uuid::Uuid;
 
 use crate::metadata::{Metadata, VERSIONS_KEPT, summary};
@@ -324,7 +324,12 @@ impl TableStore {
     }
 
     pub(crate) fn write(&self, part: Part, path: &str, bytes: Bytes) -> Outcome {
-        Ok(self.objects().put(&self.path(part, path), vec![bytes])?)
+        Ok(self.start_write(part, path, bytes).wait()?)
+    }
+
+    pub(crate) fn start_write(&self, part: Part, path: &str, bytes: Bytes) -> Call<()> {
+        self.objects()
+            .start_put(&self.path(part, path), vec![bytes])
     }
 
     pub(crate) fn list(&self, part: Part, folder: &str) -> Outcome<Vec<String>> {

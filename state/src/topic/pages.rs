@@ -47,6 +47,7 @@ pub struct Pages {
     /// The prefetch of the page at `next_offset`.
     ahead: Option<PendingQuery>,
     keys_only: bool,
+    empties_values: bool,
     replica: Option<BrokerId>,
     via: Via,
     done: u64,
@@ -63,6 +64,7 @@ impl Pages {
             next_offset: 0,
             ahead: None,
             keys_only: false,
+            empties_values: false,
             replica: None,
             via: Via::Best,
             done: 0,
@@ -78,6 +80,14 @@ impl Pages {
     pub fn keys_only(self) -> Pages {
         Pages {
             keys_only: true,
+            ..self
+        }
+    }
+
+    /// See [`Want::Records`].
+    pub fn with_empty_values(self, empties_values: bool) -> Pages {
+        Pages {
+            empties_values,
             ..self
         }
     }
@@ -132,6 +142,7 @@ impl Pages {
             Want::Records {
                 offsets,
                 max_bytes: PAGE_BYTES_MAX,
+                empties_values: self.empties_values,
             }
         };
         let query = self.cut.query(first.partition, self.via, want);

@@ -225,7 +225,14 @@ impl State {
     /// Builds the query for one page of records, starting at offset `first`.
     pub fn query(&self, partition: i32, first: i64, max_bytes: u32) -> PartitionQuery {
         let offsets = page_of(self.offsets(partition), first);
-        self.cut
-            .query(partition, Via::Best, Want::Records { offsets, max_bytes })
+        self.cut.query(
+            partition,
+            Via::Best,
+            Want::Records {
+                offsets,
+                max_bytes,
+                empties_values: false,
+            },
+        )
     }
 }

@@ -185,7 +185,7 @@ impl<'a> Comparison<'a> {
                 (None, _) => {
                     let why = match self.defaults.default_of(field, 0) {
                         Ok(()) => continue,
-                        Err(error) if field.default.is_some() => error.reason,
+                        Err(error) if field.default.is_some() => error.0.reason,
                         Err(_) => "the reader has no default for it".to_owned(),
                     };
                     let reason = if writer.places.contains_key(name) {

@@ -35,6 +35,10 @@ impl Avro {
 
 const TRUNCATED: &str = "the bytes end before the value does";
 
+fn utf8(bytes: &[u8]) -> Result<&str, PathError> {
+    str::from_utf8(bytes).map_err(|_| "a string is not UTF-8".into())
+}
+
 pub(super) struct Decoder<'a> {
     pub(super) types: &'a [Type],
     rest: &'a [u8],
@@ -88,6 +92,7 @@ impl<'a> Decoder<'a> {
         Ok(*self.take(N)?.first_chunk().ok_or(TRUNCATED)?)
     }
 
+    #[inline]
     pub(super) fn boolean(&mut self) -> Result<bool, PathError> {
         match self.chunk()? {
             [byte @ (0 | 1)] => Ok(byte == 1),
@@ -95,8 +100,17 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    #[inline]
+    /// Most numbers are lengths and indexes, which have one byte.
+    #[inline(always)]
     pub(super) fn long(&mut self) -> Result<i64, PathError> {
+        let [byte @ ..0x80, rest @ ..] = self.rest else {
+            return self.wide_long();
+        };
+        self.rest = rest;
+        Ok(i64::from(byte >> 1) ^ -i64::from(byte & 1))
+    }
+
+    fn wide_long(&mut self) -> Result<i64, PathError> {
         let mut zigzag = 0_u64;
         for shift in (0..64).step_by(7) {
             let [byte] = self.chunk()?;
@@ -118,7 +132,18 @@ impl<'a> Decoder<'a> {
     #[inline]
     pub(super) fn string(&mut self) -> Result<&'a str, PathError> {
         let length = self.length()?;
-        std::str::from_utf8(self.take(length)?).map_err(|_| "a string is not UTF-8".into())
+        utf8(self.take(length)?)
+    }
+
+    /// Like `string`, but faster for short ASCII text.
+    #[inline(always)]
+    pub(super) fn string_bytes(&mut self) -> Result<&'a [u8], PathError> {
+        let length = self.length()?;
+        let bytes = self.take(length)?;
+        if !bytes.is_ascii() {
+            utf8(bytes)?;
+        }
+        Ok(bytes)
     }
 
     #[inline]

@@ -224,6 +224,7 @@ impl<'a> Encoder<'a> {
         written.map_err(|mut error| {
             if !outer {
                 error
+                    .0
                     .reason
                     .insert_str(0, "the field's default cannot be used: ");
             }
@@ -264,11 +265,11 @@ impl<'a> Encoder<'a> {
             let Err(error) = self.value(union.branches[place], value, depth + 1) else {
                 return Ok(());
             };
-            self.spend(STEP + error.reason.len())?;
+            self.spend(STEP + error.0.reason.len())?;
             self.bytes.truncate(start);
             if furthest
                 .as_ref()
-                .is_none_or(|other| error.steps.len() > other.steps.len())
+                .is_none_or(|other| error.0.steps.len() > other.0.steps.len())
             {
                 furthest = Some(error);
             }

@@ -194,13 +194,29 @@ fn binary(one: &Type) -> Leaf {
 }
 
 impl<'a> Decoder<'a> {
-    fn cell(&mut self, read: &'a Read, values: &mut Values) -> Result<Cell, PathError> {
+    /// The common values are read without a call, which would cost as much as reading them.
+    #[inline(always)]
+    fn cell(&mut self, mut read: &'a Read, values: &mut Values) -> Result<Cell, PathError> {
+        if let Read::Optional(branches) = read {
+            read = self.choice("branch", branches)?;
+        }
+        match read {
+            Read::Null => Ok(Cell::Null),
+            Read::Integer(leaf) => leaf.integer(self.long()?, values),
+            Read::String(leaf) if leaf.of == Primitive::String => {
+                Ok(values.put(self.string_bytes()?))
+            }
+            _ => self.any_cell(read, values),
+        }
+    }
+
+    #[inline(never)]
+    fn any_cell(&mut self, read: &'a Read, values: &mut Values) -> Result<Cell, PathError> {
         Ok(match read {
-            Read::Null => Cell::Null,
-            Read::Boolean => Cell::Boolean(self.boolean()?),
-            Read::Integer(leaf) => leaf.integer(self.long()?, values)?,
-            Read::Float => Cell::Real(f32::from_le_bytes(self.chunk()?).into()),
-            Read::Double => Cell::Real(f64::from_le_bytes(self.chunk()?)),
+            Read::Null | Read::Integer(_) | Read::Optional(_) => self.cell(read, values)?,
+            Read::Boolean => Cell::boolean(self.boolean()?),
+            Read::Float => Cell::real(f32::from_le_bytes(self.chunk()?).into()),
+            Read::Double => Cell::real(f64::from_le_bytes(self.chunk()?)),
             Read::String(leaf) => leaf.text(self.string()?, values)?,
             Read::Bytes(leaf, size) => {
                 let length = size.map_or_else(|| self.length(), Ok)?;
@@ -232,12 +248,8 @@ impl<'a> Decoder<'a> {
                     let cell = values.at(name, |values| self.cell(read, values))?;
                     values.set(slot, cell);
                 }
-                let cell = Cell::Struct(first as u32);
+                let cell = Cell::Struct(first);
                 compound.map_or(Ok(cell), |compound| compound.convert(cell, values))?
-            }
-            Read::Optional(branches) => {
-                let branch = self.choice("branch", branches)?;
-                self.cell(branch, values)?
             }
             Read::Union(branches, count) => match self.choice("branch", branches)? {
                 None => Cell::Null,
@@ -245,7 +257,7 @@ impl<'a> Decoder<'a> {
                     let first = values.reserve(*count);
                     let cell = self.cell(read, values)?;
                     values.set(first + place, cell);
-                    Cell::Struct(first as u32)
+                    Cell::Struct(first)
                 }
             },
             Read::Json(id) => {

@@ -281,9 +281,9 @@ impl Read {
                 Some(value) => values.put(value.name().as_bytes()),
                 None => values.put((bits as i32).to_string().as_bytes()),
             }),
-            Read::Scalar(Kind::Bool, _) => Ok(Cell::Boolean(bits != 0)),
-            Read::Scalar(Kind::Float, _) => Ok(Cell::Real(f32::from_bits(bits as u32).into())),
-            Read::Scalar(Kind::Double, _) => Ok(Cell::Real(f64::from_bits(bits))),
+            Read::Scalar(Kind::Bool, _) => Ok(Cell::boolean(bits != 0)),
+            Read::Scalar(Kind::Float, _) => Ok(Cell::real(f32::from_bits(bits as u32).into())),
+            Read::Scalar(Kind::Double, _) => Ok(Cell::Real(bits)),
             Read::Scalar(Kind::Uint64 | Kind::Fixed64, _) => Ok(values.put_decimal(bits.into())),
             Read::Scalar(Kind::Sint32 | Kind::Sint64, leaf) => {
                 leaf.integer((bits >> 1) as i64 ^ -((bits & 1) as i64), values)
@@ -347,7 +347,7 @@ impl Message {
     /// Reads a message. If the field had a value, the message is merged into it.
     fn read(&self, mut rest: &[u8], earlier: Cell, values: &mut Values) -> Result<Cell, PathError> {
         let first = match earlier {
-            Cell::Struct(first) => first as usize,
+            Cell::Struct(first) => first,
             _ => values.reserve(self.0.len()),
         };
         let mut unknown = BTreeMap::<u32, Vec<u8>>::new();
@@ -386,7 +386,7 @@ impl Message {
             values.set(slot, cell);
         }
         values.check_size()?;
-        Ok(Cell::Struct(first as u32))
+        Ok(Cell::Struct(first))
     }
 }
 

@@ -47,8 +47,8 @@ impl Datum {
                 let entry = |slot| (at(&Shape::Primitive(*key), slot), at(value, slot + 1));
                 Datum::Map(values.items(cell).map(entry).collect())
             }
-            (_, Cell::Boolean(value)) => Datum::Boolean(value),
-            (_, Cell::Real(number)) => Datum::Real(number.to_bits()),
+            (_, Cell::False | Cell::True) => Datum::Boolean(cell == Cell::True),
+            (_, Cell::Real(bits)) => Datum::Real(bits),
             (Shape::Primitive(of), Cell::Integer(number)) => Datum::of_integer(*of, number.into()),
             (Shape::Primitive(of), Cell::Decimal(at)) => Datum::of_integer(*of, values.decimal(at)),
             (Shape::Primitive(of), _) => Datum::of_bytes(*of, values.bytes(cell)),
@@ -101,7 +101,7 @@ impl Datum {
                     let datum = self.member(&member.name).unwrap_or(&member.default);
                     set(slot, datum, &member.shape, values)?;
                 }
-                return Some(Cell::Struct(first as u32));
+                return Some(Cell::Struct(first));
             }
             (Datum::List(all), Shape::List(shape)) => {
                 for item in all {
@@ -123,7 +123,7 @@ impl Datum {
     fn put_primitive(&self, to: Primitive, values: &mut Values) -> Option<Cell> {
         use Primitive as To;
         Some(match (self, to) {
-            (Datum::Boolean(value), To::Boolean) => Cell::Boolean(*value),
+            (Datum::Boolean(value), To::Boolean) => Cell::boolean(*value),
             (Datum::Text(text), To::String | To::Json) => values.put(text.as_bytes()),
             (Datum::Binary(bytes), To::Binary) | (Datum::Uuid(bytes), To::Uuid) => {
                 values.put(bytes)
@@ -135,8 +135,8 @@ impl Datum {
                 let fits = |it: &i128| it.unsigned_abs() < 10_u128.pow(precision.into());
                 values.put_decimal(self.unscaled(scale).filter(fits)?)
             }
-            (_, To::Double) => Cell::Real(self.real()?),
-            (_, To::Float) => Cell::Real((self.real()? as f32).into()),
+            (_, To::Double) => Cell::real(self.real()?),
+            (_, To::Float) => Cell::real((self.real()? as f32).into()),
             (Datum::Date(number), To::Date)
             | (Datum::Time(number), To::Time)
             | (Datum::Timestamp(number), To::Timestamp | To::TimestampTz) => Cell::Integer(*number),

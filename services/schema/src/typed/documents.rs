@@ -103,7 +103,7 @@ impl Read {
                     })?;
                     values.set(first + place, cell);
                 }
-                let cell = Cell::Struct(first as u32);
+                let cell = Cell::Struct(first);
                 return compound.map_or(Ok(cell), |compound| compound.convert(cell, values));
             }
             (Read::List(read), Tree::Array(all)) => {
@@ -139,12 +139,12 @@ fn scalar(leaf: Leaf, tree: &Tree, values: &mut Values) -> Result<Cell, PathErro
     use Primitive::{Binary, Boolean, Double, Float, Json, String, Uuid};
     match (leaf.of, tree) {
         (Json, _) => Ok(values.put(tree.to_string().as_bytes())),
-        (Boolean, Tree::Bool(value)) => Ok(Cell::Boolean(*value)),
+        (Boolean, Tree::Bool(value)) => Ok(Cell::boolean(*value)),
         (Float | Double, Tree::Number(number)) => real(leaf, number, values),
         (Float | Double, Tree::String(text)) => match text.as_str() {
-            "NaN" => Ok(Cell::Real(f64::NAN)),
-            "Infinity" => Ok(Cell::Real(f64::INFINITY)),
-            "-Infinity" => Ok(Cell::Real(f64::NEG_INFINITY)),
+            "NaN" => Ok(Cell::real(f64::NAN)),
+            "Infinity" => Ok(Cell::real(f64::INFINITY)),
+            "-Infinity" => Ok(Cell::real(f64::NEG_INFINITY)),
             _ => Err(expected("a number", tree)),
         },
         (_, Tree::String(text)) if leaf.is_decimal() || leaf.of == Binary => {
@@ -179,5 +179,5 @@ fn real(leaf: Leaf, number: &str, values: &mut Values) -> Result<Cell, PathError
     if is_changed {
         values.leave(None, number.to_owned());
     }
-    Ok(Cell::Real(rounded))
+    Ok(Cell::real(rounded))
 }

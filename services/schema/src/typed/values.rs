@@ -7,25 +7,60 @@ use std::fmt::{Display, Write as _};
 use crate::avro::PathError;
 use crate::tree::Quoted;
 
-const NONE: u32 = u32::MAX;
-
 /// A value. The numbers in the last four variants refer to [`Values`].
-#[derive(Clone, Copy, Debug, PartialEq)]
+///
+/// Every field is one 64-bit integer, so the compiler keeps a cell in two registers. With fields of
+/// other types it copies cells through memory, and the processor stalls on each copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cell {
     Null,
-    Boolean(bool),
+    False,
+    True,
     Integer(i64),
-    Real(f64),
-    Decimal(u32),
-    Bytes(u32, u32),
+    /// The bits of an `f64`.
+    Real(u64),
+    Decimal(usize),
+    /// The start and the end of the bytes.
+    Bytes(Pair),
     /// The slot of the first member. The other members follow it.
-    Struct(u32),
+    Struct(usize),
     /// The first and the last item of a list or a map.
-    Items(u32, u32),
+    Items(Pair),
+}
+
+/// Two indexes of 32 bits each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Pair(u64);
+
+impl Pair {
+    #[inline]
+    fn new(first: usize, second: usize) -> Pair {
+        Pair((first as u64) << 32 | second as u64)
+    }
+
+    #[inline]
+    fn first(self) -> usize {
+        (self.0 >> 32) as usize
+    }
+
+    #[inline]
+    fn second(self) -> usize {
+        self.0 as u32 as usize
+    }
 }
 
 impl Cell {
-    pub const NO_ITEMS: Cell = Cell::Items(NONE, NONE);
+    pub const NO_ITEMS: Cell = Cell::Items(Pair(u64::MAX));
+
+    #[inline]
+    pub fn boolean(value: bool) -> Cell {
+        if value { Cell::True } else { Cell::False }
+    }
+
+    #[inline]
+    pub fn real(number: f64) -> Cell {
+        Cell::Real(number.to_bits())
+    }
 }
 
 /// What becomes of a single value that its type cannot hold.
@@ -98,7 +133,7 @@ impl Values {
     #[inline]
     pub fn member(&self, of: Cell, index: usize) -> Cell {
         match of {
-            Cell::Struct(first) => self.slots[first as usize + index],
+            Cell::Struct(first) => self.slots[first + index],
             _ => Cell::Null,
         }
     }
@@ -115,27 +150,27 @@ impl Values {
     pub fn put(&mut self, bytes: &[u8]) -> Cell {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(bytes);
-        Cell::Bytes(start as u32, self.bytes.len() as u32)
+        Cell::Bytes(Pair::new(start, self.bytes.len()))
     }
 
     /// Returns the bytes of a string or a binary value, and nothing for other values.
     #[inline]
     pub fn bytes(&self, cell: Cell) -> &[u8] {
         match cell {
-            Cell::Bytes(start, end) => &self.bytes[start as usize..end as usize],
+            Cell::Bytes(range) => &self.bytes[range.first()..range.second()],
             _ => &[],
         }
     }
 
     pub(crate) fn put_decimal(&mut self, unscaled: i128) -> Cell {
         self.bytes.extend(unscaled.to_le_bytes());
-        Cell::Decimal(self.bytes.len() as u32 - 16)
+        Cell::Decimal(self.bytes.len() - 16)
     }
 
     /// Returns the unscaled value of a [`Cell::Decimal`].
     #[inline]
-    pub fn decimal(&self, at: u32) -> i128 {
-        let bytes = self.bytes[at as usize..].first_chunk();
+    pub fn decimal(&self, at: usize) -> i128 {
+        let bytes = self.bytes[at..].first_chunk();
         bytes.map_or(0, |bytes| i128::from_le_bytes(*bytes))
     }
 
@@ -152,11 +187,11 @@ impl Values {
     fn link(&mut self, items: &mut Cell, slot: usize) {
         self.slots[slot - 1] = Cell::Null;
         *items = match *items {
-            Cell::Items(first, last) if first != NONE => {
-                self.slots[last as usize - 1] = Cell::Struct(slot as u32);
-                Cell::Items(first, slot as u32)
+            Cell::Items(ends) if *items != Cell::NO_ITEMS => {
+                self.slots[ends.second() - 1] = Cell::Struct(slot);
+                Cell::Items(Pair::new(ends.first(), slot))
             }
-            _ => Cell::Items(slot as u32, slot as u32),
+            _ => Cell::Items(Pair::new(slot, slot)),
         };
     }
 
@@ -164,11 +199,11 @@ impl Values {
     #[inline]
     pub fn items(&self, items: Cell) -> impl Iterator<Item = usize> {
         let first = match items {
-            Cell::Items(first, _) if first != NONE => Some(first as usize),
+            Cell::Items(ends) if items != Cell::NO_ITEMS => Some(ends.first()),
             _ => None,
         };
         std::iter::successors(first, |slot| match self.slots[slot - 1] {
-            Cell::Struct(next) => Some(next as usize),
+            Cell::Struct(next) => Some(next),
             _ => None,
         })
     }
@@ -194,7 +229,8 @@ impl Values {
     fn compare_keys(&self, a: usize, b: usize) -> Ordering {
         match (self.slots[a], self.slots[b]) {
             (Cell::Integer(a), Cell::Integer(b)) => a.cmp(&b),
-            (Cell::Boolean(a), Cell::Boolean(b)) => a.cmp(&b),
+            (Cell::False, Cell::True) => Ordering::Less,
+            (Cell::True, Cell::False) => Ordering::Greater,
             (Cell::Decimal(a), Cell::Decimal(b)) => self.decimal(a).cmp(&self.decimal(b)),
             (a, b) => self.bytes(a).cmp(self.bytes(b)),
         }

@@ -7,24 +7,29 @@ use parquet::file::writer::SerializedFileWriter;
 use crate::Error;
 use crate::buffers::Buffers;
 
-type Output = Box<SerializedFileWriter<Vec<u8>>>;
+/// A file, and the buffers of its last row group, which are empty again.
+pub(crate) struct Output {
+    pub(crate) file: SerializedFileWriter<Vec<u8>>,
+    pub(crate) buffers: Buffers,
+}
 
 pub(crate) enum Encoder {
-    Idle(Output),
-    Busy(JoinHandle<Result<Output, Error>>),
+    Idle(Box<Output>),
+    Busy(JoinHandle<Result<Box<Output>, Error>>),
     Failed,
 }
 
-pub(crate) fn encode(buffers: Buffers, mut output: Output) -> Result<Output, Error> {
-    let mut group = output.next_row_group()?;
-    buffers.write(&mut group)?;
+/// Writes the buffers as a row group.
+pub(crate) fn encode(mut output: Box<Output>) -> Result<Box<Output>, Error> {
+    let mut group = output.file.next_row_group()?;
+    output.buffers.write(&mut group)?;
     group.close()?;
     Ok(output)
 }
 
 impl Encoder {
     /// Waits for the row group that is being encoded, and takes the file.
-    pub(crate) fn take(&mut self) -> Result<Output, Error> {
+    pub(crate) fn take(&mut self) -> Result<Box<Output>, Error> {
         let failed = || Error("a row group could not be encoded".to_owned());
         match std::mem::replace(self, Encoder::Failed) {
             Encoder::Idle(output) => Ok(output),
@@ -37,9 +42,9 @@ impl Encoder {
         clippy::disallowed_methods,
         reason = "the thread only computes, so it cannot change a simulation"
     )]
-    pub(crate) fn start(buffers: Buffers, output: Output) -> Result<Encoder, Error> {
+    pub(crate) fn start(output: Box<Output>) -> Result<Encoder, Error> {
         let thread = std::thread::Builder::new().name("rows-encode".to_owned());
-        let thread = thread.spawn(move || encode(buffers, output));
+        let thread = thread.spawn(move || encode(output));
         thread
             .map(Encoder::Busy)
             .map_err(|why| Error(format!("a thread cannot be started: {why}")))

@@ -11,7 +11,7 @@ use parquet::schema::types::{SchemaDescriptor, Type, TypePtr};
 
 use crate::buffers::{Buffers, mismatch};
 use crate::columns::{Column, Fields, Kind, names};
-use crate::encoder::{Encoder, encode};
+use crate::encoder::{Encoder, Output, encode};
 use crate::{Columns, DataFile, Error, Row, stats};
 
 pub(crate) const ROW_GROUP_BYTES: usize = 32 << 20;
@@ -47,7 +47,10 @@ impl ParquetFile {
         }
         Ok(ParquetFile {
             buffers: Buffers::new(writer.schema_descr()),
-            encoder: Encoder::Idle(writer.into()),
+            encoder: Encoder::Idle(Box::new(Output {
+                buffers: Buffers::new(writer.schema_descr()),
+                file: writer,
+            })),
             is_of_table: false,
             encoded_bytes: [0; 2],
             version: columns.version,
@@ -87,12 +90,16 @@ impl ParquetFile {
     }
 
     fn write_group(&mut self) -> Result<(), Error> {
-        let output = self.encoder.take()?;
-        let full = std::mem::replace(&mut self.buffers, Buffers::new(output.schema_descr()));
-        self.encoded_bytes = [self.encoded_bytes[1], output.bytes_written()];
+        let mut output = self.encoder.take()?;
+        std::mem::swap(&mut self.buffers, &mut output.buffers);
+        self.encoded_bytes = [self.encoded_bytes[1], output.file.bytes_written()];
         self.encoder = match self.is_of_table {
-            true => Encoder::start(full, output)?,
-            false => Encoder::Idle(encode(full, output)?),
+            true => Encoder::start(output)?,
+            false => {
+                output = encode(output)?;
+                std::mem::swap(&mut self.buffers, &mut output.buffers);
+                Encoder::Idle(output)
+            }
         };
         self.buffered_rows = 0;
         self.estimated_bytes = 0;
@@ -104,10 +111,20 @@ impl ParquetFile {
         2 * self.encoded_bytes[1] - self.encoded_bytes[0]
     }
 
+    pub(crate) fn buffered_rows(&self) -> usize {
+        self.buffered_rows
+    }
+
+    /// Frees the empty buffers of a file that gets no more rows.
+    pub(crate) fn stop_adding(&mut self) {
+        assert_eq!(self.buffered_rows, 0);
+        self.buffers = Buffers::default();
+    }
+
     /// Takes the next bytes of the file, for a caller that does not keep it in memory.
     pub fn take_bytes(&mut self) -> Vec<u8> {
         match &mut self.encoder {
-            Encoder::Idle(output) => std::mem::take(output.inner_mut()),
+            Encoder::Idle(output) => std::mem::take(output.file.inner_mut()),
             _ => Vec::new(),
         }
     }
@@ -116,9 +133,10 @@ impl ParquetFile {
     pub fn finish(mut self) -> Result<DataFile, Error> {
         let mut output = self.encoder.take()?;
         if self.buffered_rows > 0 {
-            output = encode(self.buffers, output)?;
+            output.buffers = self.buffers;
+            output = encode(output)?;
         }
-        finish(*output)
+        finish(output.file)
     }
 }
 

@@ -175,10 +175,11 @@ fn of_row(row: &Row<'_>) -> u128 {
 fn of_cell(node: &Node, cell: Cell, values: &Values, indexes: &mut Vec<u32>) -> u128 {
     let fact = match cell {
         Cell::Null => return 0,
-        Cell::Boolean(value) => Fact::Integer(value.into()),
+        Cell::False => Fact::Integer(0),
+        Cell::True => Fact::Integer(1),
         Cell::Integer(number) => Fact::Integer(number.into()),
         Cell::Decimal(at) => Fact::Integer(values.decimal(at)),
-        Cell::Real(number) => Fact::Real(number),
+        Cell::Real(bits) => Fact::Real(f64::from_bits(bits)),
         Cell::Bytes(..) => Fact::Bytes(values.bytes(cell)),
         Cell::Struct(_) | Cell::Items(..) => Fact::Present,
     };
@@ -257,7 +258,7 @@ impl<'a> Checker<'a> {
         Ok((!lacks_schema && !has_placeholder).then_some(false))
     }
 
-    /// Returns whether the record is a delete event, which has no row in a state table, or `None`
+    /// Returns whether the record deletes its key, and so has no row in a state table, or `None`
     /// if that depends on an unknown schema.
     pub fn has_no_row(&mut self, record: &RecordRef<'_>) -> Result<Option<bool>, Error> {
         self.0.has_no_row(&Input::of(0, record))

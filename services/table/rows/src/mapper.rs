@@ -357,7 +357,7 @@ impl<'a> Mapper<'a> {
         for (name, value) in &input.headers {
             let slot = values.append(&mut headers, 1);
             let first = values.reserve(4);
-            values.set(slot, Cell::Struct(first as u32));
+            values.set(slot, Cell::Struct(first));
             let pairs = [Some(*name), *value].map(|bytes| Content::plain(bytes, values).pair());
             for (slot, cell) in (first..).zip(pairs.into_iter().flatten()) {
                 values.set(slot, cell);
@@ -434,7 +434,7 @@ impl<'a> Mapper<'a> {
         let is_tombstone = matches!(value, Content::Null);
         if self.options.is_log || is_tombstone {
             let member = || added_primitive(names::TOMBSTONE, Boolean);
-            add(Cell::Boolean(is_tombstone), &member);
+            add(Cell::boolean(is_tombstone), &member);
         }
         if let Some(event) = event {
             add(event.letter, &|| added_primitive(names::OPERATION, String));

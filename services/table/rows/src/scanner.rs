@@ -83,6 +83,12 @@ impl<'a> Scanner<'a> {
         self.mapper.columns.decodes_keys(self.mapper.options)
     }
 
+    /// Whether [`Scanner::scan`] needs no more of a value than that it is not null. That is never
+    /// claimed below feature level 2, where brokers cannot leave values out.
+    pub fn ignores_values(&self) -> bool {
+        !self.mapper.options.unwrap_debezium && self.mapper.follows_changes()
+    }
+
     /// Returns true if a migration was found since the last call. The records before it must then
     /// be scanned again, because they may show that a schema was in use more than once.
     pub fn take_migration(&mut self) -> bool {
@@ -268,7 +274,7 @@ fn omit_added_defaults(name: &str, key: Typed<'_>, history: &mut History, values
     };
     let lacking = shared.extract_if(.., |field| !own().any(|it| it == field));
     history.key_revision += lacking.count() as u32;
-    for (slot, member) in (first as usize..).zip(members) {
+    for (slot, member) in (first..).zip(members) {
         if !shared.contains(first_identity(member))
             && Datum::of(&member.shape, values.get(slot), values) == member.default
         {

@@ -62,13 +62,13 @@ impl Row<'_> {
 fn scalar(primitive: Primitive, cell: Cell, values: &Values) -> SqlValue<'_> {
     let text = |text: String| SqlValue::Text(text.into());
     match (primitive, cell) {
-        (_, Cell::Boolean(value)) => SqlValue::Integer(value.into()),
+        (_, Cell::False | Cell::True) => SqlValue::Integer((cell == Cell::True).into()),
         (_, Cell::Integer(number)) => {
             time(primitive, number).map_or(SqlValue::Integer(number), text)
         }
         // SQLite would store NaN as null.
-        (_, Cell::Real(number)) if number.is_nan() => SqlValue::Text("NaN".into()),
-        (_, Cell::Real(number)) => SqlValue::Real(number),
+        (_, Cell::Real(bits)) if f64::from_bits(bits).is_nan() => SqlValue::Text("NaN".into()),
+        (_, Cell::Real(bits)) => SqlValue::Real(f64::from_bits(bits)),
         (Primitive::Decimal(_, scale), Cell::Decimal(at)) => text(
             Datum::Number(values.decimal(at), scale)
                 .text()
@@ -109,7 +109,7 @@ fn quoted(text: &str) -> String {
 
 fn scalar_json(primitive: Primitive, cell: Cell, values: &Values) -> String {
     match (primitive, scalar(primitive, cell, values)) {
-        (Primitive::Boolean, _) => (cell == Cell::Boolean(true)).to_string(),
+        (Primitive::Boolean, _) => (cell == Cell::True).to_string(),
         (Primitive::Json | Primitive::Decimal(..), SqlValue::Text(json)) => json.into(),
         (_, SqlValue::Null) => "null".to_owned(),
         (_, SqlValue::Integer(number)) => number.to_string(),

@@ -25,6 +25,8 @@ struct Files {
     file_bytes: usize,
     /// The open file of the table, and that of its errors.
     open: [Option<Open>; 2],
+    /// A file that has reached its size, while its last row group is being encoded.
+    full: Option<Open>,
     /// The partition and offset of the last row.
     last: Option<(i32, i64)>,
     complete: Vec<DataFile>,
@@ -49,6 +51,7 @@ impl<'a> Writer<'a> {
             files: Files {
                 file_bytes,
                 open: [None, None],
+                full: None,
                 last: None,
                 complete: Vec::new(),
             },
@@ -182,17 +185,28 @@ impl Files {
         }
         let after = open.file.written_bytes();
         if after > before && after >= file_bytes {
-            self.close(row.is_errors)?;
+            open.file.stop_adding();
+            let full = self.open[place].take();
+            let earlier = std::mem::replace(&mut self.full, full);
+            self.finish(earlier)?;
+        } else if open.file.buffered_rows() == 0 {
+            let full = self.full.take();
+            self.finish(full)?;
         }
         Ok(())
     }
 
     fn close(&mut self, is_errors: bool) -> Result<(), Error> {
+        let in_order = [self.full.take(), self.open[usize::from(is_errors)].take()];
+        in_order.into_iter().try_for_each(|it| self.finish(it))
+    }
+
+    fn finish(&mut self, open: Option<Open>) -> Result<(), Error> {
         if let Some(Open {
             file,
             offsets,
             doubts,
-        }) = self.open[usize::from(is_errors)].take()
+        }) = open
         {
             let file = file.finish()?;
             self.complete.push(DataFile {

@@ -41,7 +41,8 @@ pub(super) struct Keys {
 struct Update {
     hash: u128,
     order: Order,
-    is_value: bool,
+    /// The record has replaced all others of its key.
+    is_last: bool,
 }
 
 pub(super) enum Failure {
@@ -88,7 +89,7 @@ impl Keys {
             .revision
             .get_or_insert_with(|| scanner.columns().history.key_revision);
         let mut updates = Vec::new();
-        let mut pages = Pages::of(cut, records);
+        let mut pages = Pages::of(cut, records).with_empty_values(scanner.ignores_values());
         while let Some(page) = pages.next(brokers)? {
             page.each(|record| {
                 updates.extend(self.update_of(scanner, &Input::of(page.partition, record))?);
@@ -156,10 +157,14 @@ impl Keys {
             Effect::Value | Effect::Tombstone => {}
         }
         let is_value = matches!(change.effect, Effect::Value | Effect::PartialValue);
+        // `apply` removes the record again if it is not the last one of its key.
+        if is_value && self.truncate.is_none_or(|it| order.is_after(&it)) {
+            self.state.values[order.partition as usize].insert(order.offset);
+        }
         Ok(Some(Update {
             hash,
             order,
-            is_value: is_value && self.truncate.is_none_or(|it| order.is_after(&it)),
+            is_last: false,
         }))
     }
 
@@ -190,36 +195,32 @@ impl Keys {
         if self.uses_append_times {
             set_append_times(updates, brokers, cut)?;
         }
-        let mut sorted = Vec::from_iter(updates.iter().enumerate().map(|(at, it)| (it.hash, at)));
-        sorted.sort_unstable();
-        let of_keys = || sorted.chunk_by(|a, b| a.0 == b.0);
-        let hashes = Vec::from_iter(of_keys().map(|same| same[0].0));
-        let earlier = self.index.get(&hashes).map_err(Failure::Index)?;
+        updates.sort_unstable_by_key(|it| (it.hash, it.order.partition, it.order.offset));
+        let mut lookup = self.index.lookup();
         let exists = |it: &Order| it.offset >= cut.bases()[it.partition as usize].start;
         let mut is_scattered = false;
-        let mut is_last = vec![false; updates.len()];
-        let mut items = Vec::with_capacity(hashes.len());
         let mut removed = vec![Vec::new(); self.deleted.len()];
-        for (same, earlier) in of_keys().zip(earlier) {
+        let mut remove = |it: &Order| removed[it.partition as usize].push(it.offset);
+        for same in updates.chunk_by_mut(|a, b| a.hash == b.hash) {
+            let earlier = lookup.get(same[0].hash).map_err(Failure::Index)?;
             let earlier = earlier.filter(exists);
             let mut winner = None;
             let mut best = earlier;
-            let order_of = |it: &(u128, usize)| updates[it.1].order;
-            for run in same.chunk_by(|a, b| order_of(a).partition == order_of(b).partition) {
-                let last = &run[run.len() - 1];
-                let order = order_of(last);
-                is_scattered |= best.is_some_and(|it| it.partition != order.partition);
+            let runs = same.chunk_by_mut(|a, b| a.order.partition == b.order.partition);
+            for last in runs.filter_map(<[Update]>::last_mut) {
+                is_scattered |= best.is_some_and(|it| it.partition != last.order.partition);
                 // A transaction may commit after its key has been written again.
-                if best.is_none_or(|it| order.replaces(&it)) {
-                    best = Some(order);
+                if best.is_none_or(|it| last.order.replaces(&it)) {
+                    best = Some(last.order);
                     winner = Some(last);
                 }
             }
             if let Some(winner) = winner {
-                is_last[winner.1] = true;
-                items.push((winner.0, order_of(winner)));
-                earlier.inspect(|it| removed[it.partition as usize].push(it.offset));
+                winner.is_last = true;
+                earlier.iter().for_each(&mut remove);
             }
+            let replaced = same.iter().filter(|it| !it.is_last);
+            replaced.for_each(|it| remove(&it.order));
         }
         if is_scattered && !self.has_events && !self.uses_append_times {
             return Err(Failure::KeyInTwoPartitions);
@@ -235,14 +236,9 @@ impl Keys {
             removed.sort_unstable();
             *values = &*values - &Offsets::ascending(removed.into_iter());
         }
-        for (update, _) in updates
-            .drain(..)
-            .zip(is_last)
-            .filter(|it| it.0.is_value && it.1)
-        {
-            self.state.values[update.order.partition as usize].insert(update.order.offset);
-        }
-        self.index.put(&items, exists).map_err(Failure::Index)
+        updates.retain(|it| it.is_last);
+        let items = updates.drain(..).map(|it| (it.hash, it.order));
+        self.index.put(items, exists).map_err(Failure::Index)
     }
 }
 

@@ -13,6 +13,8 @@ pub(super) struct Packer {
     bytes: Vec<u8>,
     /// The batch being built, with its base offset.
     open: Option<(i64, BatchBuilder)>,
+    /// The size of the values that were left out. They count, so that a page is read quickly.
+    omitted_bytes: usize,
     pub(super) next_offset: i64,
 }
 
@@ -30,12 +32,22 @@ impl Packer {
     pub(super) fn has_capacity(&self, record: &RecordRef<'_>, max_bytes: u32) -> bool {
         // Allow for the record's length field and both its deltas to grow.
         let most = BATCH_HEADER_BYTES + record.size_bytes() + 20;
-        self.size_bytes() == 0 || self.size_bytes() + most <= max_bytes as usize
+        self.size_bytes() == 0
+            || self.size_bytes() + self.omitted_bytes + most <= max_bytes as usize
     }
 
     pub(super) fn push(&mut self, record: &RecordRef<'_>) -> Result<(), Refusal> {
         let (delta, batch) = self.batch_for(record.offset.0)?;
         batch.append_copy(delta, record);
+        Ok(())
+    }
+
+    pub(super) fn push_with_empty_value(&mut self, record: &RecordRef<'_>) -> Result<(), Refusal> {
+        self.omitted_bytes += record.value().map_or(0, <[u8]>::len);
+        let value = record.value().map(|_| &[][..]);
+        let headers = Vec::from_iter(record.headers());
+        let (delta, batch) = self.batch_for(record.offset.0)?;
+        batch.append_at(delta, record.timestamp, record.key(), value, &headers);
         Ok(())
     }
 

@@ -105,8 +105,13 @@ impl Rebuild<'_> {
             Want::Committed { from } => {
                 Answer::Committed(Replay::committed(self.replica, (*from).max(0), self.basis)?)
             }
-            Want::Records { offsets, max_bytes } => {
-                Answer::Batches(self.page(offsets, (*max_bytes).min(PAGE_BYTES_MAX))?)
+            Want::Records {
+                offsets,
+                max_bytes,
+                empties_values,
+            } => {
+                let max_bytes = (*max_bytes).min(PAGE_BYTES_MAX);
+                Answer::Batches(self.page(offsets, max_bytes, *empties_values)?)
             }
             Want::Keys(offsets) => Answer::Batches(self.page_of_keys(offsets)?),
             Want::Times(offsets) => {
@@ -254,13 +259,20 @@ impl Rebuild<'_> {
         records_at(self.replica, offsets.iter_from(first), visit)
     }
 
-    fn page(&self, offsets: &Offsets, max_bytes: u32) -> Result<Batches, Refusal> {
+    fn page(
+        &self,
+        offsets: &Offsets,
+        max_bytes: u32,
+        empties_values: bool,
+    ) -> Result<Batches, Refusal> {
         let mut packer = Packer::default();
         self.records_at(offsets, |record| {
-            if packer.has_capacity(record, max_bytes) {
-                packer.push(record).map(|()| true)
-            } else {
+            if !packer.has_capacity(record, max_bytes) {
                 Ok(false)
+            } else if empties_values {
+                packer.push_with_empty_value(record).map(|()| true)
+            } else {
+                packer.push(record).map(|()| true)
             }
         })?;
         Ok(Batches {

@@ -146,7 +146,7 @@ impl Mapper<'_> {
             return Ok(());
         };
         for (index, field) in fields.iter().enumerate() {
-            let slot = first as usize + index;
+            let slot = first + index;
             if !is_placeholder(self.values.get(slot), &self.values) {
                 continue;
             }
