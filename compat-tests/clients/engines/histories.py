@@ -82,6 +82,21 @@ def promoted_log(broker: Broker) -> list[Table]:
     return [Table(topic.name, rows, filters_on(rows, "n", "ratio", "price", "note"))]
 
 
+def struct_in_old_files(broker: Broker) -> list[Table]:
+    """The table gains a column, and the first file stays as it is."""
+    topic = Topic(broker, "grown", "log")
+    place = record("Place", x="int")
+    topic.use(record("Value", place=place))
+    for n in range(10):
+        topic.put("old", {"place": {"x": n or None}})
+    topic.commit()
+    topic.use(record("Value", place=place, note="string"))
+    topic.put("new", {"place": {"x": 20}, "note": "a"})
+    topic.commit()
+    rows = [{"note": None} | row for row in topic.rows]
+    return [Table(topic.name, rows, filters_on(rows, "place.x", "note"))]
+
+
 def partitioned(broker: Broker, unit: str, length: timedelta) -> list[Table]:
     """Each commit spans partitions, and records lie on both sides of each boundary."""
     topic = Topic(broker, f"by_{unit}", "log", f"ottla.table.partition.by={unit}")

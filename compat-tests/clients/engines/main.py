@@ -28,6 +28,7 @@ SCENARIOS = [
     histories.updates_and_deletes,
     histories.migrated_state,
     histories.promoted_log,
+    histories.struct_in_old_files,
     histories.by_day,
     histories.by_hour,
 ]

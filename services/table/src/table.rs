@@ -9,7 +9,7 @@ use ottla_state::{Brokers, Offsets};
 
 use crate::draft::Draft;
 use crate::files::Files;
-use crate::manifest::Content;
+use crate::manifest::{Content, Form};
 use crate::metadata::{Metadata, Schema, Snapshot, summary};
 use crate::period::Period;
 use crate::properties::Properties;
@@ -112,7 +112,11 @@ impl Table {
         metadata: &mut Metadata,
         cut: Option<&ResolvedCut>,
     ) -> Outcome {
+        let earlier_schema_id = metadata.current().map(|it| it.schema_id);
         let schema = metadata.set_columns(&self.properties.columns);
+        if earlier_schema_id != Some(schema.schema_id) && draft.form() == Form::Long {
+            self.rows.list_again(draft);
+        }
         let mut summary = match cut {
             Some(cut) => self.summary_of_cut(cut),
             None => metadata

@@ -40,6 +40,16 @@ impl Listing {
 }
 
 impl Files {
+    /// Has the next snapshot list all data files as its own. ClickHouse takes a file's schema from
+    /// the snapshot in its entry, and cannot select a struct's field if that schema is an older one.
+    /// The entries keep their status and sequence numbers, so incremental readers skip them.
+    pub(crate) fn list_again(&mut self, draft: &Draft) {
+        self.manifests.retain(|it| it.0.content != Content::Data);
+        for data in self.data.values_mut() {
+            data.entry.snapshot_id = draft.snapshot_id;
+        }
+    }
+
     /// Writes the manifests that have changed, and the snapshot's manifest list.
     pub(crate) fn write_manifests(
         &mut self,
@@ -54,7 +64,8 @@ impl Files {
             let new = self
                 .entries()
                 .filter(|it| it.sequence_number == draft.version);
-            if !new.chain(&self.removed).any(|it| it.content == content) {
+            let has_changed = new.chain(&self.removed).any(|it| it.content == content);
+            if !has_changed && self.manifests.iter().any(|it| it.0.content == content) {
                 let is_needed =
                     |it: &Manifest| it.content != content || it.live_files() > 0 || it.is_empty();
                 self.manifests.retain(|(manifest, _)| is_needed(manifest));
