@@ -92,7 +92,7 @@ fn settings_of(table: TopicTable) -> Settings {
     let is_log = table.kind.as_deref() == Some("log");
     Settings {
         hints: Hints {
-            renames: table.renames,
+            renames: if is_log { Vec::new() } else { table.renames },
             subject: table.value_subject,
             message: table.value_message,
             infers: table.infers_values,

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use ottla_rows::{Cause, Doubt, Doubted};
+use ottla_rows::{Cause, Doubt, Doubted, History};
 use ottla_state::Offsets;
 use serde::{Deserialize, Serialize};
 
@@ -93,12 +93,26 @@ impl Doubts {
         self.0.retain_mut(|it| lasts(it) || it.narrow_to(copied));
     }
 
-    /// Replaces the doubts that follow from the table's history, and concern all its rows.
-    pub(crate) fn set_lasting(&mut self, causes: Vec<(Cause, i64)>, live: &[Offsets]) {
-        self.0
-            .retain(|it| !matches!(it.doubt.cause, Cause::KeyChanged | Cause::TruncateIgnored));
-        for (cause, time_ms) in causes {
-            self.note_rows(cause, time_ms, live);
+    /// Replaces the doubts that follow from the table's history. `unsent` are the records that
+    /// precede its repeated snapshot.
+    pub(crate) fn follow(&mut self, history: &History, live: &[Offsets], unsent: &[Offsets]) {
+        use Cause::{KeyChanged, KeyRenamed, NoKey, NoPrimaryKey, NotInSnapshot, TruncateIgnored};
+        self.0.retain(|it| {
+            !matches!(
+                it.doubt.cause,
+                KeyChanged | KeyRenamed | NotInSnapshot | TruncateIgnored
+            )
+        });
+        for (cause, time_ms) in history.lasting_doubts() {
+            if let NoKey | NoPrimaryKey = cause {
+                let offsets = BTreeMap::new();
+                self.note(Doubt::of_rows(cause), &Doubted { time_ms, offsets });
+            } else {
+                self.note_rows(cause, time_ms, live);
+            }
+        }
+        if let Some(first) = history.repeated_snapshot() {
+            self.note_rows(NotInSnapshot, first.timestamp_ms, unsent);
         }
     }
 

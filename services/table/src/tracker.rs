@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 
 use ottla_client::error::Outcome;
 use ottla_rows::{Columns, Options, Rules, Scanner};
-use ottla_state::Brokers;
 use ottla_state::topic::ResolvedCut;
+use ottla_state::{Brokers, Offsets};
 
 use crate::position::Position;
 use crate::records::Records;
@@ -24,7 +24,7 @@ pub(crate) struct Tracker {
     followed: Option<(Position, Rules, Keys)>,
     is_disabled: bool,
     uses_append_times: bool,
-    /// The records have added something to the table's history that is not committed yet.
+    /// The records have shown something that is lost unless the next commit succeeds.
     pub(crate) is_ahead: bool,
 }
 
@@ -34,6 +34,11 @@ pub(crate) struct KeyState {
     pub(crate) values: Records,
     /// Those of them that have placeholders.
     pub(crate) partial: Records,
+    /// Those of them that are older than a snapshot which has read their table again.
+    pub(crate) unsent: Records,
+    /// The records whose placeholders were filled before an earlier event of their key arrived in
+    /// another partition.
+    pub(crate) premature: Records,
 }
 
 impl Tracker {
@@ -53,21 +58,24 @@ impl Tracker {
     }
 
     /// Returns the state at a cut, and adds to `columns` what the records say about their history.
+    /// `uncommitted` are the records that are new to the table.
     pub(crate) fn state(
         &mut self,
         source: &mut Source<'_>,
         cut: &ResolvedCut,
         columns: &mut Columns,
         options: Options,
+        uncommitted: &[Offsets],
     ) -> Outcome<KeyState> {
         if self.is_ahead {
             self.restart();
         }
         let mut scanner = Scanner::new(columns.clone(), options, &mut *source.schemas);
         while !self.is_disabled || scanner.decodes_keys() {
-            let why = match self.follow(source.brokers, cut, &mut scanner, options) {
+            let why = match self.follow(source.brokers, cut, &mut scanner, options, uncommitted) {
                 Ok(state) => {
-                    self.is_ahead = scanner.columns().history != columns.history;
+                    self.is_ahead =
+                        scanner.columns().history != columns.history || !state.premature.is_empty();
                     *columns = std::mem::take(scanner.columns());
                     return Ok(state);
                 }
@@ -91,7 +99,7 @@ impl Tracker {
         let partitions = 0..cut.bases().len() as i32;
         Ok(KeyState {
             values: partitions.map(|at| state.offsets(at).clone()).collect(),
-            partial: Records::new(),
+            ..KeyState::default()
         })
     }
 
@@ -101,6 +109,7 @@ impl Tracker {
         cut: &ResolvedCut,
         scanner: &mut Scanner<'_>,
         options: Options,
+        uncommitted: &[Offsets],
     ) -> Result<KeyState, Failure> {
         let rules = scanner.columns().history.rules;
         let step = self.followed.as_ref().map(|it| it.0.step(brokers, cut));
@@ -123,7 +132,7 @@ impl Tracker {
                 (Position::default().step(brokers, cut)?, keys)
             }
         };
-        let state = keys.read(brokers, cut, scanner, &step.records)?;
+        let state = keys.read(brokers, cut, scanner, &step.records, uncommitted)?;
         self.followed = Some((step.to, rules, keys));
         Ok(state)
     }

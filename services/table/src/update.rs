@@ -81,7 +81,9 @@ impl<'a> Update<'a> {
                 tracker.restart();
             }
             let options = table.properties.definition.options();
-            update.state = tracker.state(source, cut, &mut table.properties.columns, options)?;
+            let columns = &mut table.properties.columns;
+            update.state = tracker.state(source, cut, columns, options, &update.step.records)?;
+            update.is_full |= !update.state.premature.is_empty();
             update.keep_deleted(table, was_basic);
         }
         Ok(update)
@@ -118,16 +120,17 @@ impl<'a> Update<'a> {
         }
         columns.set_hints(&settings.hints);
         columns.forget_events(&self.step.truncated);
-        let refreshed = columns
-            .history
-            .refresh_schemas(source.schemas, &properties.position.ends());
+        let refreshed =
+            columns
+                .history
+                .refresh_schemas(source.schemas, &properties.position.ends(), options);
         if refreshed.map_err(unconvertible)? {
             upkeep
                 .doubts
                 .note_rows(Cause::RegistryChanged, self.now_ms, &self.step.records);
         }
         if is_rebuild {
-            columns.restart(has_other_rules && !options.is_log);
+            columns.restart(options, has_other_rules);
         }
         Ok(())
     }
@@ -239,7 +242,8 @@ impl<'a> Update<'a> {
             }
             Earlier::of(table, columns)
         } else {
-            let earlier = Earlier::of(table, columns);
+            let mut earlier = Earlier::of(table, columns);
+            earlier.values = records::without(&earlier.values, &self.state.premature);
             self.begin_state(table);
             earlier
         };
@@ -371,9 +375,11 @@ impl<'a> Update<'a> {
             properties.position.postpone(&self.remaining);
             return;
         }
-        upkeep
-            .doubts
-            .set_lasting(properties.columns.history.lasting_doubts(), &table.values);
         upkeep.doubts.retain_rows(&self.state.values);
+        (upkeep.doubts).follow(
+            &properties.columns.history,
+            &table.values,
+            &self.state.unsent,
+        );
     }
 }

@@ -143,7 +143,7 @@ pub fn verify(
     } else if columns.decodes_keys(options) {
         let source = &mut Source { brokers, schemas };
         Tracker::new(&std::env::temp_dir())
-            .state(source, &cut, &mut columns, options)?
+            .state(source, &cut, &mut columns, options, &[])?
             .values
     } else {
         let state = cut.state(brokers, &[])?;

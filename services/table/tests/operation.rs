@@ -1,5 +1,6 @@
 //! Tables that a real broker keeps, while its topics and its store change.
 
+mod events;
 mod schemas;
 mod upkeep;
 

@@ -15,6 +15,12 @@ use crate::tree::Tree;
 /// The cache is emptied when the texts of its schemas exceed this size.
 const CACHED_BYTES: usize = 1 << 20;
 
+/// A document with another type is an application's own, which happens to have these two names.
+const TYPES: [&str; 14] = [
+    "struct", "string", "bytes", "array", "map", "boolean", "int8", "int16", "int32", "int64",
+    "float", "float32", "double", "float64",
+];
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Embedded<'a> {
@@ -45,7 +51,7 @@ impl ConnectReader {
         let Embedded { schema, payload } = serde_json::from_slice(bytes).ok()?;
         if !self.plans.contains_key(schema.get()) {
             let tree = Tree::parse(schema.get()).ok()?;
-            tree.get("type")?.as_str()?;
+            text(&tree, "type").filter(|it| TYPES.contains(it))?;
             if self.cached_bytes > CACHED_BYTES {
                 *self = ConnectReader::default();
             }

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Cell, Primitive, Shape, Values};
+use super::{Cell, Identity, Member, Primitive, Shape, Values};
 
 const DAY_MICROS: i64 = 86_400_000_000;
 
@@ -85,6 +85,14 @@ impl Datum {
         members.iter().find(|it| it.0 == name).map(|it| &it.1)
     }
 
+    fn value_for(&self, member: &Member) -> Option<&Datum> {
+        let by_alias = |alias: &Identity| match alias {
+            Identity::Name(name) => self.member(name),
+            _ => None,
+        };
+        (self.member(&member.name)).or_else(|| member.aliases.iter().find_map(by_alias))
+    }
+
     /// Converts the value as SQL's `CAST` does, or returns `None` if the shape cannot hold it.
     /// Members that a struct lacks get their defaults.
     pub fn put(&self, shape: &Shape, values: &mut Values) -> Option<Cell> {
@@ -98,7 +106,7 @@ impl Datum {
             (Datum::Struct(_), Shape::Struct(members)) => {
                 let first = values.reserve(members.len());
                 for (slot, member) in (first..).zip(members) {
-                    let datum = self.member(&member.name).unwrap_or(&member.default);
+                    let datum = self.value_for(member).unwrap_or(&member.default);
                     set(slot, datum, &member.shape, values)?;
                 }
                 return Some(Cell::Struct(first));

@@ -32,18 +32,38 @@ pub struct InferringReader {
     plan: Option<(Arc<Shape>, Read)>,
     /// Set when documents that were read earlier would now give other cells.
     pub has_revised: bool,
+    /// Documents may be Debezium's events, which have their rows in `before` and `after`.
+    pub expects_events: bool,
+    /// The names in the row of the last event, as it had them and including those of nulls.
+    pub event_columns: Vec<String>,
 }
 
 impl InferringReader {
-    /// Returns `None` unless the bytes are a JSON object and some property has a type.
+    /// Returns `None` unless the bytes are a JSON object and some property has a type. `renames`
+    /// has old and new names of a row's properties.
     pub fn read(
         &mut self,
         inferred: &mut Inferred,
+        renames: &[(String, String)],
         bytes: &[u8],
         values: &mut Values,
     ) -> Option<Result<(Arc<Shape>, Cell), Invalid>> {
         let mut tree = Tree::parse(str::from_utf8(bytes).ok()?).ok()?;
         tree.as_object()?;
+        self.event_columns.clear();
+        if self.expects_events && tree.get("op").and(tree.get("source")).is_some() {
+            let row = ["after", "before"]
+                .into_iter()
+                .find_map(|it| tree.get(it)?.as_object());
+            (self.event_columns).extend(row.into_iter().flatten().map(|it| it.0.clone()));
+            for name in ["before", "after"] {
+                tree.get_mut(name)
+                    .into_iter()
+                    .for_each(|row| rename(row, renames));
+            }
+        } else {
+            rename(&mut tree, renames);
+        }
         remove_nulls(&mut tree);
         let mut growth = Growth {
             types: inferred.count(),
@@ -60,6 +80,23 @@ impl InferringReader {
             read.tree(&tree, values)
                 .map(|cell| (Arc::clone(shape), cell)),
         )
+    }
+}
+
+/// Gives each property its last name. A row that also has one of the later names uses the old one
+/// for something else.
+fn rename(row: &mut Tree, renames: &[(String, String)]) {
+    for (at, (old, _)) in renames.iter().enumerate() {
+        let last = renames[at..]
+            .iter()
+            .try_fold(old, |name, (from, to)| match from == name {
+                true => row.get(to).is_none().then_some(to),
+                false => Some(name),
+            });
+        let entry = row.entries_mut().iter_mut().find(|it| it.0 == *old);
+        if let Some((entry, last)) = entry.zip(last) {
+            entry.0.clone_from(last);
+        }
     }
 }
 

@@ -314,11 +314,11 @@ impl Values {
         self.unmapped.retain(|it| is_wanted(&it.0));
     }
 
-    pub(crate) fn unmapped_count(&self) -> usize {
+    pub fn unmapped_count(&self) -> usize {
         self.unmapped.len()
     }
 
-    pub(crate) fn forget_unmapped(&mut self, from: usize) {
+    pub fn forget_unmapped(&mut self, from: usize) {
         self.unmapped.truncate(from);
     }
 

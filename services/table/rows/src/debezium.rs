@@ -5,6 +5,8 @@ use ottla_schema::typed::{Cell, Datum, Primitive, Shape, Values};
 use crate::{Input, Order};
 
 const PLACEHOLDER: &str = "__debezium_unavailable_value";
+/// The placeholder for binary data, in JSON without a schema.
+const BASE64_PLACEHOLDER: &str = "X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==";
 /// The placeholder in an array of UUIDs: the UUID of version 3 of the text above.
 const UUID_PLACEHOLDER: &str = "b68a35a7-17ad-35b3-af2a-ae46edb4545a";
 const HSTORE_PLACEHOLDER: &str =
@@ -98,6 +100,17 @@ impl<'s> Event<'s> {
         }
     }
 
+    /// Whether the event belongs to a snapshot that has read its table at one position.
+    pub(crate) fn is_of_snapshot(&self, values: &Values) -> bool {
+        values.bytes(self.letter) == b"r"
+            && (self.text("snapshot", values))
+                .is_some_and(|it| !["", "false", "incremental"].contains(&it))
+    }
+
+    pub(crate) fn is_from_postgres(&self, values: &Values) -> bool {
+        self.text("connector", values) == Some("postgresql")
+    }
+
     /// Appends the name of the database table. A topic may have the events of several.
     pub(crate) fn put_table(&self, values: &Values, name: &mut String) {
         let text = |name| self.text(name, values);
@@ -113,18 +126,39 @@ impl<'s> Event<'s> {
 
 /// Whether a value stands for a large one that the database has not sent, because the update has
 /// not changed it.
+#[inline]
 pub(crate) fn is_placeholder(cell: Cell, values: &Values) -> bool {
-    let is = |cell: Cell, text: &str| values.bytes(cell) == text.as_bytes();
+    match cell {
+        Cell::Bytes(_) => is_one_of(
+            cell,
+            [PLACEHOLDER, BASE64_PLACEHOLDER, HSTORE_PLACEHOLDER],
+            values,
+        ),
+        Cell::Items(_) => is_array_placeholder(cell, values),
+        _ => false,
+    }
+}
+
+fn is_array_placeholder(cell: Cell, values: &Values) -> bool {
     let items = || values.items(cell).map(|slot| values.get(slot));
     match items().next() {
-        None => is(cell, PLACEHOLDER) || is(cell, HSTORE_PLACEHOLDER),
+        None => false,
         Some(Cell::Integer(_)) => {
             items().eq(PLACEHOLDER.bytes().map(|it| Cell::Integer(it.into())))
         }
         Some(first) => {
-            (is(first, PLACEHOLDER) || is(first, UUID_PLACEHOLDER)) && items().count() == 1
+            is_one_of(
+                first,
+                [PLACEHOLDER, BASE64_PLACEHOLDER, UUID_PLACEHOLDER],
+                values,
+            ) && items().count() == 1
         }
     }
+}
+
+#[inline]
+fn is_one_of(cell: Cell, texts: [&str; 3], values: &Values) -> bool {
+    texts.iter().any(|it| it.as_bytes() == values.bytes(cell))
 }
 
 /// Whether this is what Debezium states as the default if a function computes the real one.

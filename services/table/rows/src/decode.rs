@@ -17,6 +17,9 @@ use crate::{Error, History, Options, Rules, Schemas};
 const MAX_READERS: usize = 256;
 const MAX_UNKNOWN: usize = 65_536;
 
+const FOREIGN: &str = "is registered only for other topics, so the id may be from another \
+                       registry; if it is the right schema, register it for this topic";
+
 /// A record with its partition.
 pub struct Input<'r> {
     pub(crate) partition: i32,
@@ -79,11 +82,24 @@ pub(crate) enum Decoded {
     Failed {
         why: String,
         is_unknown: bool,
+        /// The registry has the id, but only for other topics.
+        is_foreign: bool,
     },
 }
 
 /// An id, and the generation of the registry in which a record uses it.
 type Reference = (SchemaId, usize);
+
+/// A key or a value that refers to a schema.
+#[derive(Clone, Copy)]
+struct Encoded<'r> {
+    part: Part,
+    bytes: &'r [u8],
+    /// The header that has the id, if the bytes do not begin with it.
+    header: Option<&'r [u8]>,
+    /// What follows the id.
+    rest: &'r [u8],
+}
 
 struct Known {
     reader: Reader,
@@ -97,6 +113,8 @@ struct Known {
 pub(crate) struct Decoder<'a> {
     schemas: &'a mut dyn Schemas,
     is_raw: bool,
+    /// A log table leaves its rows as they are when the named subject gets a new version.
+    tries_newest_named: bool,
     pub(crate) reads_embedded: bool,
     /// The schemas, and the reasons why others cannot be used, for each [`Part`].
     known: [BTreeMap<Reference, Known>; 2],
@@ -111,15 +129,18 @@ pub(crate) struct Decoder<'a> {
 
 impl<'a> Decoder<'a> {
     pub(crate) fn new(options: Options, rules: Rules, schemas: &'a mut dyn Schemas) -> Decoder<'a> {
+        let mut inferring = InferringReader::default();
+        inferring.expects_events = options.unwrap_debezium;
         Decoder {
             schemas,
             is_raw: options.is_raw,
+            tries_newest_named: !options.is_log,
             reads_embedded: options.unwrap_debezium || rules == Rules::Full,
             known: Default::default(),
             unknown: Default::default(),
             last: [None; 2],
             connect: Default::default(),
-            inferring: InferringReader::default(),
+            inferring,
             is_inferred: false,
         }
     }
@@ -203,10 +224,65 @@ impl<'a> Decoder<'a> {
             }
             Some(split) => split,
         };
-        let reference = (
+        let encoded = Encoded {
+            part,
+            bytes,
+            header,
+            rest,
+        };
+        let own = (
             id,
             history.schemas.generation(input.partition, input.offset),
         );
+        let newest = (id, history.schemas.newest_generation());
+        if id == NAMED && own != newest && self.tries_newest_named {
+            return self.read_with_either([own, newest], encoded, history, values);
+        }
+        self.read(own, encoded, history, values)
+    }
+
+    /// Producers may send a field before the named subject declares it. The second schema is used
+    /// if it leaves less of the value without a column.
+    fn read_with_either(
+        &mut self,
+        [own, newest]: [Reference; 2],
+        encoded: Encoded<'_>,
+        history: &mut History,
+        values: &mut Values,
+    ) -> Result<Decoded, Error> {
+        let before = values.unmapped_count();
+        let mut attempt = |reference| {
+            values.forget_unmapped(before);
+            let decoded = self.read(reference, encoded, history, values)?;
+            Ok::<_, Error>(match decoded {
+                Decoded::Typed(..) => (decoded, values.unmapped_count() - before),
+                _ => (decoded, usize::MAX),
+            })
+        };
+        let (decoded, unmapped) = attempt(own)?;
+        if unmapped == 0 {
+            return Ok(decoded);
+        }
+        match attempt(newest)? {
+            (decoded, fewer) if fewer < unmapped => Ok(decoded),
+            _ => Ok(attempt(own)?.0),
+        }
+    }
+
+    #[inline]
+    fn read(
+        &mut self,
+        reference: Reference,
+        Encoded {
+            part,
+            bytes,
+            header,
+            rest,
+        }: Encoded<'_>,
+        history: &mut History,
+        values: &mut Values,
+    ) -> Result<Decoded, Error> {
+        let id = reference.0;
         if !self.known[part as usize].contains_key(&reference) {
             self.look_up(reference, part, history)?;
         }
@@ -221,14 +297,11 @@ impl<'a> Decoder<'a> {
             ..
         }) = self.known[part as usize].get_mut(&reference)
         else {
-            let why = format!(
-                "the schema {} {}",
-                name(),
-                self.unknown[part as usize][&reference]
-            );
+            let cause = self.unknown[part as usize][&reference];
             return Ok(Decoded::Failed {
-                why,
+                why: format!("the schema {} {cause}", name()),
                 is_unknown: true,
+                is_foreign: cause == FOREIGN,
             });
         };
         if part == Part::Key
@@ -251,6 +324,7 @@ impl<'a> Decoder<'a> {
             Err(why) => Decoded::Failed {
                 why: format!("the value does not fit the schema {}: {why}", name()),
                 is_unknown: false,
+                is_foreign: false,
             },
         })
     }
@@ -313,10 +387,7 @@ impl<'a> Decoder<'a> {
         if let SchemaId::Number(number) = id {
             let named = history.hints.subject.as_deref();
             if history.rules == Rules::Full && self.schemas.is_foreign(number, part, named) {
-                return Ok(Err(
-                    "is registered only for other topics, so the id may be from another \
-                               registry; if it is the right schema, register it for this topic",
-                ));
+                return Ok(Err(FOREIGN));
             }
             found.is_for_keys = part == Part::Key && self.schemas.is_for_keys(number);
         }
@@ -343,7 +414,10 @@ impl<'a> Decoder<'a> {
                 .flatten();
             if read.is_none() && infers {
                 self.is_inferred = true;
-                read = self.inferring.read(&mut history.inferred, bytes, values);
+                let renames = &history.hints.renames;
+                read = self
+                    .inferring
+                    .read(&mut history.inferred, renames, bytes, values);
             }
             read.transpose()
         });
@@ -353,6 +427,7 @@ impl<'a> Decoder<'a> {
             Err(Invalid(why)) => Decoded::Failed {
                 why: format!("the value does not fit its schema: {why}"),
                 is_unknown: false,
+                is_foreign: false,
             },
         }
     }

@@ -34,6 +34,10 @@ pub enum Cause {
     TruncateIgnored,
     DeletesMayBeLost,
     RegistryChanged,
+    NotInSnapshot,
+    NoKey,
+    NoPrimaryKey,
+    KeyRenamed,
 }
 
 /// The rows with one doubt.
@@ -60,7 +64,7 @@ impl Doubt {
     pub fn is_assumption(&self) -> bool {
         matches!(
             self.cause,
-            Cause::Added | Cause::MaybeReplaced(_) | Cause::Returned
+            Cause::Added | Cause::MaybeReplaced(_) | Cause::Returned | Cause::NoKey
         )
     }
 
@@ -79,6 +83,9 @@ impl Doubt {
             Cause::Unavailable => "set REPLICA IDENTITY FULL, and send the rows again",
             Cause::SchemaUnknown => "register it for this topic with its id, and rebuild the table",
             Cause::TruncateIgnored => "give each table its own topic",
+            Cause::NoKey | Cause::NoPrimaryKey => "ottla.table=log keeps every record",
+            Cause::NotInSnapshot => "if it is complete and had no filter, send tombstones for them",
+            Cause::KeyRenamed => "if they are the same keys, send tombstones for their old forms",
             Cause::KeyChanged | Cause::TooManyVersions | Cause::DeletesMayBeLost => {
                 "take a new snapshot into a new topic"
             }
@@ -109,6 +116,14 @@ impl Doubt {
             }
             Cause::DeletesMayBeLost => {
                 "the topic may have removed deletes and kept the records that they deleted"
+            }
+            Cause::NotInSnapshot => {
+                "a new snapshot has not sent some older rows, so the source may have deleted them"
+            }
+            Cause::NoKey => "records without a key have no row",
+            Cause::NoPrimaryKey => "the source has no primary key, so its events have no row",
+            Cause::KeyRenamed => {
+                "a key's type or field may have been renamed without an alias, which doubles rows"
             }
             Cause::RegistryChanged => {
                 "the registry has given a schema's id to another one, and records may use either"

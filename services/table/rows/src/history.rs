@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::kept::KeptSchemas;
 use crate::timeline::{Mapping, Mode, Timeline};
-use crate::{Cause, Columns, Error, Order, Schemas};
+use crate::{Cause, Columns, Error, Options, Order, Schemas};
 
 /// The rules by which a table converts records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -37,6 +37,7 @@ impl Hints {
     pub fn decodes_like(&self, other: &Hints) -> bool {
         (&self.subject, &self.message, self.infers)
             == (&other.subject, &other.message, other.infers)
+            && (!self.infers || self.renames == other.renames)
     }
 }
 
@@ -58,6 +59,9 @@ pub struct History {
     /// A key may have records with different bytes, or in different partitions. Compaction treats
     /// those as different keys, so it can remove a delete and keep the deleted record.
     pub has_scattered_keys: bool,
+    /// The doubts that one record is enough for, with the timestamp of the first such record.
+    #[serde(default)]
+    noticed: Vec<(Cause, i64)>,
     /// Increases whenever the rows that were written must be converted again.
     pub revision: u32,
 }
@@ -67,7 +71,25 @@ pub(crate) type Mappings = Vec<Vec<Arc<Mapping>>>;
 
 impl History {
     fn has_several_streams(&self) -> bool {
-        self.timelines.iter().filter(|it| it.is_stream).count() > 1
+        let mut streams = self.timelines.iter().filter(|it| it.is_stream);
+        let first = streams.next().map(|it| &it.source);
+        streams.any(|it| Some(&it.source) != first)
+    }
+
+    pub(crate) fn notice(&mut self, cause: Cause, timestamp_ms: i64) {
+        if !self.noticed.iter().any(|it| it.0 == cause) {
+            self.noticed.push((cause, timestamp_ms.max(0)));
+        }
+    }
+
+    /// Returns the first event of the latest snapshot that has read a table again. The source has
+    /// sent no deletes for the rows that such a snapshot did not find.
+    pub fn repeated_snapshot(&self) -> Option<Order> {
+        let all = self
+            .timelines
+            .iter()
+            .filter_map(Timeline::repeated_snapshot);
+        all.max_by_key(|it| it.timestamp_ms)
     }
 
     /// Returns the event before which no record has a row.
@@ -90,7 +112,8 @@ impl History {
         Vec::from_iter(
             changes
                 .map(|it| (Cause::KeyChanged, it.timestamp_ms))
-                .chain(ignored),
+                .chain(ignored)
+                .chain(self.noticed.iter().cloned()),
         )
     }
 
@@ -104,12 +127,19 @@ impl History {
         &mut self,
         registry: &mut dyn Schemas,
         offsets: &[i64],
+        options: Options,
     ) -> Result<bool, Error> {
-        self.schemas.refresh(registry, &self.hints, offsets)
+        let named = self.schemas.named_count();
+        let has_reused_id = self.schemas.refresh(registry, &self.hints, offsets)?;
+        // Earlier records may have fields that only the new version of the named subject declares.
+        self.revision +=
+            u32::from(!options.is_log && named > 0 && self.schemas.named_count() > named);
+        Ok(has_reused_id)
     }
 
     pub(crate) fn mode_of(&self, timeline: &Timeline) -> Mode {
         match self.rules {
+            _ if timeline.is_inferred => Mode::Union,
             Rules::Full if timeline.is_stream && !self.has_several_streams() => Mode::Newest,
             Rules::Full => Mode::Union,
             _ => Mode::Frozen,
@@ -117,7 +147,8 @@ impl History {
     }
 
     pub(crate) fn mappings(&self) -> Mappings {
-        let of = |it: &Timeline| it.mappings(self.mode_of(it), &self.hints.renames);
+        let renames = &self.hints.renames;
+        let of = |it: &Timeline| it.mappings_among(&self.timelines, self.mode_of(it), renames);
         let all = self.timelines.iter().map(of);
         all.map(|of_one| of_one.into_iter().map(Arc::new).collect())
             .collect()
@@ -138,7 +169,9 @@ impl Columns {
             let mut after = after.iter();
             before.iter().all(|old| after.any(|new| is_same(old, new)))
         });
-        let fed = Vec::from_iter(after.iter().flatten().map(|it| &it.members[..]));
+        let all = after.iter().zip(&self.history.timelines);
+        let typed = all.filter(|it| !it.1.is_inferred).flat_map(|it| it.0);
+        let fed = Vec::from_iter(typed.map(|it| &it.members[..]));
         let has_removed =
             self.history.rules == Rules::Full && !fed.is_empty() && self.retain_fed_by(&fed);
         self.history.revision += u32::from(has_removed || !keeps_rows);
@@ -152,6 +185,9 @@ impl Columns {
     pub fn set_hints(&mut self, hints: &Hints) {
         if self.history.hints.subject != hints.subject {
             self.history.schemas.forget_named();
+        }
+        if self.history.hints.renames != hints.renames {
+            self.history.inferred = Inferred::default();
         }
         if self.history.hints != *hints {
             self.revise(|history| history.hints = hints.clone());
@@ -169,20 +205,23 @@ impl Columns {
                 history.truncate.take_if(|it| is_void(it));
                 for timeline in history.timelines.iter_mut().filter(|it| it.is_stream) {
                     timeline.versions.retain(|it| !is_void(&it.first));
+                    timeline.snapshot.take_if(|it| is_void(it));
                 }
             });
         }
     }
 
-    /// Prepares for a conversion of all records. With `is_anew`, it chooses columns as a new table
-    /// does. Otherwise they keep their names, which would depend on the order of the rows.
-    pub fn restart(&mut self, is_anew: bool) {
-        self.history.schemas.apply_newest_named();
-        let has_named = self.history.hints.subject.is_some();
-        self.history
-            .timelines
-            .retain(|it| it.is_stream || !has_named);
-        if !is_anew {
+    /// Prepares for a conversion of all records. With other rules, it chooses columns as a new table
+    /// does. The fields of a log table keep their columns, whose names depend on the order of rows.
+    pub fn restart(&mut self, options: Options, has_other_rules: bool) {
+        // JSON has no field numbers, so only its earlier versions can follow a rename.
+        let keeps_versions =
+            !options.is_log && !has_other_rules && self.history.schemas.is_named_json();
+        if self.history.hints.subject.is_some() && !keeps_versions {
+            self.history.schemas.apply_newest_named();
+            self.history.timelines.retain(|it| it.is_stream);
+        }
+        if !has_other_rules || options.is_log && self.has_schemas() {
             self.tally = Some(Default::default());
             return self.make_portable();
         }

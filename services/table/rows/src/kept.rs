@@ -46,6 +46,21 @@ impl KeptSchemas {
         self.schemas.iter().filter(|it| it.is_key).count()
     }
 
+    pub(crate) fn newest_generation(&self) -> usize {
+        self.ends.len()
+    }
+
+    /// Returns the number of versions that the named subject has had.
+    pub(crate) fn named_count(&self) -> usize {
+        let id = NAMED.to_string();
+        self.schemas.iter().filter(|it| it.id == id).count()
+    }
+
+    pub(crate) fn is_named_json(&self) -> bool {
+        let newest = self.get(NAMED, Part::Value, usize::MAX).ok().flatten();
+        newest.is_some_and(|it| it.schema.format() == Format::Json)
+    }
+
     fn find(&self, id: SchemaId, part: Part, generation: usize) -> Option<&Arc<Kept>> {
         let id = id.to_string();
         let mut all = self

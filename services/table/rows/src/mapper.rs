@@ -31,7 +31,7 @@ const MAX_PLANS: usize = 256;
 
 pub(crate) enum Mapped {
     Row(Arc<Plan>),
-    /// The record is a delete event in a state table.
+    /// The record deletes its key's row in a state table, and is no tombstone.
     NoRow,
     /// The record belongs in the table of errors, for this reason.
     Misfit(String),
@@ -151,20 +151,26 @@ impl<'a> Mapper<'a> {
     }
 
     pub(crate) fn has_no_row(&mut self, input: &Input<'_>) -> Result<Option<bool>, Error> {
-        if self.options.is_log || !self.options.unwrap_debezium {
+        let has_events = self.options.unwrap_debezium && !self.options.is_log;
+        if !has_events && !self.follows_changes() {
             return Ok(Some(false));
         }
         Ok(match self.decode_value(input)? {
             Decoded::Typed(shape, cell) => {
                 let value = Content::Typed(shape, cell);
-                Some(
-                    self.event(&value)
-                        .is_some_and(|it| it.operation == Operation::Delete),
-                )
+                let event = self.event(&value);
+                let is_delete = event.is_some_and(|it| it.operation == Operation::Delete);
+                Some(is_delete || self.is_encoded_tombstone(&value))
             }
-            Decoded::Failed { is_unknown, .. } if is_unknown => None,
+            Decoded::Failed { is_unknown, .. } if is_unknown && has_events => None,
             _ => Some(false),
         })
+    }
+
+    /// Connect's `JsonConverter` writes a null that has a schema as `"payload": null`, and sink
+    /// connectors read that as a tombstone.
+    fn is_encoded_tombstone(&self, value: &Content) -> bool {
+        matches!(value, Content::Typed(_, Cell::Null)) && self.follows_changes()
     }
 
     /// Maps a record. The [`Part`]s in `as_plain` are not decoded.
@@ -178,6 +184,10 @@ impl<'a> Mapper<'a> {
         let key = decode(Part::Key)?;
         let columns = &self.columns;
         let lacks_key_schema = matches!(key, Decoded::Failed { is_unknown, .. } if is_unknown);
+        // A plain long often looks like an id.
+        let has_foreign_key = matches!(key, Decoded::Failed { is_foreign, .. } if is_foreign)
+            && input.key.is_some_and(|it| it.len() != size_of::<i64>())
+            && self.follows_changes();
         self.is_degraded = columns.has_typed_keys && lacks_key_schema;
         let value = match value {
             Decoded::Typed(shape, cell) => Content::Typed(shape, cell),
@@ -196,7 +206,7 @@ impl<'a> Mapper<'a> {
             Decoded::Typed(shape, cell) => Content::Typed(shape, cell),
             _ => Content::plain(input.key, &mut self.values),
         };
-        if lacks_key_schema && self.columns.history.key_schema.is_some() {
+        if has_foreign_key || lacks_key_schema && self.columns.history.key_schema.is_some() {
             self.doubts
                 .push((Doubt::of_rows(Cause::SchemaUnknown), input.timestamp_ms));
         }
@@ -216,7 +226,7 @@ impl<'a> Mapper<'a> {
         let image = event.as_ref().map(|it| it.image).or_else(|| value.typed());
         let fields = image.map_or(&[][..], |it| fields_of(it.0));
         self.follow_inferred(fields);
-        if is_delete && !self.options.is_log {
+        if is_delete && !self.options.is_log || self.is_encoded_tombstone(value) {
             return Ok(Mapped::NoRow);
         }
         if !self.begin_row(input) {

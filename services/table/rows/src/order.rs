@@ -55,6 +55,14 @@ impl Order {
             .is_gt()
     }
 
+    /// Whether this change happened and was sent before the first event of a snapshot. All events
+    /// of a snapshot have one position.
+    pub fn precedes_snapshot(&self, first: &Order) -> bool {
+        self.source_position != first.source_position
+            && (Order::NONE + 1..=first.source_ms).contains(&self.source_ms)
+            && self.timestamp_ms <= first.timestamp_ms
+    }
+
     /// Whether this record replaces another one of its key. Within a partition the offset decides,
     /// as it does for compaction.
     pub fn replaces(&self, other: &Order) -> bool {

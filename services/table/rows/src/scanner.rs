@@ -11,7 +11,7 @@ use crate::debezium::{Operation, Typed, is_placeholder};
 use crate::decode::Decoded;
 use crate::history::{History, Mappings};
 use crate::mapper::{Content, Mapper, Place};
-use crate::{Columns, Error, Input, Options, Order, Rules, Schemas};
+use crate::{Cause, Columns, Error, Input, Options, Order, Rules, Schemas};
 
 const MAX_KEY_TYPES: usize = 256;
 
@@ -129,6 +129,13 @@ impl<'a> Scanner<'a> {
                 .then(|| mapper.place(input, [&key, &value], fields, Some(&event)));
             self.event = Some((value, place.flatten(), order));
         }
+        if input.key.is_none() && input.value.is_some() && mapper.follows_changes() {
+            let cause = self
+                .event
+                .as_ref()
+                .map_or(Cause::NoKey, |_| Cause::NoPrimaryKey);
+            mapper.columns.history.notice(cause, input.timestamp_ms);
+        }
         let identity = &self.identity;
         Ok(input.key.map(|_| Change {
             identity,
@@ -222,6 +229,13 @@ impl<'a> Scanner<'a> {
         };
         put_bytes(name.as_bytes(), identity);
         if is_named {
+            let name = match fields_of(&shape).first().map(|it| &it.identity) {
+                Some(Identity::Number(message, _)) => message,
+                _ => name,
+            };
+            if may_be_renamed(name, fields_of(&shape), history) {
+                history.notice(Cause::KeyRenamed, input.timestamp_ms);
+            }
             omit_added_defaults(name, (&shape, cell), history, &mut mapper.values);
         }
         put_value((&shape, cell), is_named, &mapper.values, identity);
@@ -254,14 +268,27 @@ fn first_identity(member: &Member) -> &Identity {
     }
 }
 
+/// Whether a key has the fields of another type, or a new field in place of one that its type had.
+fn may_be_renamed(name: &str, members: &[Member], history: &History) -> bool {
+    let own = || members.iter().map(first_identity);
+    let is_same = |pair: (&Identity, &Identity)| match pair {
+        (Identity::Number(_, ours), Identity::Number(_, theirs)) => ours == theirs,
+        (ours, theirs) => ours == theirs,
+    };
+    match history.key_fields.get(name) {
+        Some(shared) => {
+            !shared.iter().all(|field| own().any(|it| it == field))
+                && !own().all(|it| shared.contains(it))
+        }
+        None => (history.key_fields.values())
+            .any(|other| other.len() == members.len() && own().zip(other).all(is_same)),
+    }
+}
+
 /// Sets a key's field to null if it has its default, and another version of the key lacks it.
 fn omit_added_defaults(name: &str, key: Typed<'_>, history: &mut History, values: &mut Values) {
     let (Shape::Struct(members), Cell::Struct(first)) = key else {
         return;
-    };
-    let name = match members.first().map(|it| &it.identity) {
-        Some(Identity::Number(message, _)) => message,
-        _ => name,
     };
     let own = || members.iter().map(first_identity);
     let Some(shared) = history.key_fields.get_mut(name) else {

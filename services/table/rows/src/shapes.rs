@@ -1,6 +1,6 @@
 //! Compares and converts the types of fields.
 
-use ottla_schema::typed::{Member, Primitive, Shape};
+use ottla_schema::typed::{Identity, Member, Primitive, Shape};
 
 /// Returns the shape in types that every common engine reads. Spark cannot open a table with a
 /// `time`, and engines disagree about filters on a `uuid`.
@@ -36,7 +36,7 @@ pub(crate) fn is_widening(from: &Shape, to: &Shape) -> bool {
 }
 
 /// Returns `ours` with each number widened so that it also holds the one in `theirs`. If `theirs`
-/// is newer, structs gain its members that have a default.
+/// is newer, structs take its names, and gain its members that have a default.
 pub(crate) fn widened(ours: &Shape, theirs: &Shape, is_newer: bool) -> Shape {
     use Primitive::{Decimal, Double, Float, Int, Long};
     match (ours, theirs) {
@@ -62,13 +62,22 @@ pub(crate) fn widened(ours: &Shape, theirs: &Shape, is_newer: bool) -> Shape {
         (Shape::Struct(ours), Shape::Struct(theirs)) => {
             let mut members = ours.clone();
             for other in theirs {
-                let is_same = |it: &&mut Member| {
-                    it.name == other.name || other.aliases.contains(&it.identity)
+                let is_linked = |it: &Member| {
+                    it.identity == other.identity
+                        || other.aliases.contains(&it.identity)
+                        || it.aliases.contains(&other.identity)
                 };
-                match members.iter_mut().find(is_same) {
-                    Some(member) => member.shape = widened(&member.shape, &other.shape, is_newer),
-                    None if is_newer && !other.default.is_null() => members.push(other.clone()),
-                    None => {}
+                let by_name = members.iter().position(|it| it.name == other.name);
+                let Some(at) = by_name.or_else(|| members.iter().position(is_linked)) else {
+                    members.extend((is_newer && !other.default.is_null()).then(|| other.clone()));
+                    continue;
+                };
+                let member = &mut members[at];
+                member.shape = widened(&member.shape, &other.shape, is_newer);
+                if is_newer && !theirs.iter().any(|it| it.name == member.name) {
+                    let old = std::mem::replace(&mut member.name, other.name.clone());
+                    member.aliases.push(Identity::Name(old));
+                    member.identity = other.identity.clone();
                 }
             }
             Shape::Struct(members)

@@ -5,6 +5,7 @@
 //! Elsewhere old and new producers run side by side, so the ids of the schemas give the order.
 
 mod mapping;
+mod siblings;
 
 use ottla_schema::typed::{Identity, Member};
 use serde::{Deserialize, Serialize};
@@ -18,6 +19,15 @@ pub(crate) struct Timeline {
     /// The name of the database table, or of the record type.
     pub(crate) source: String,
     pub(crate) is_stream: bool,
+    /// The events have no schemas, so the versions have only names. They feed no column.
+    #[serde(default)]
+    pub(crate) is_inferred: bool,
+    /// The database cannot reorder its columns.
+    #[serde(default)]
+    pub(crate) has_fixed_order: bool,
+    /// The first event of the table's latest snapshot.
+    #[serde(default)]
+    pub(crate) snapshot: Option<Order>,
     pub(crate) versions: Vec<Version>,
 }
 
@@ -28,6 +38,9 @@ pub(crate) struct Version {
     /// Outside a stream: the place of the schema in its registry, if it has an id.
     rank: Option<u64>,
     signature: u64,
+    /// The signature of the fields alone.
+    #[serde(default)]
+    fields_signature: u64,
     /// In a stream: the name of the key's type, and the columns of the primary key.
     key_name: String,
     key: Vec<Member>,
@@ -36,6 +49,10 @@ pub(crate) struct Version {
 
 /// For each field of a version, its index in the version before.
 type Step = Vec<Option<usize>>;
+
+fn signature_of(value: &impl Serialize) -> u64 {
+    XxHash3_64::oneshot(&serde_json::to_vec(value).expect("plain data can be written as JSON"))
+}
 
 impl Version {
     /// Defaults do not tell versions apart. Debezium reads them when it sends an event, so an event
@@ -48,16 +65,20 @@ impl Version {
     ) -> Version {
         let typed = [key, fields]
             .map(|all| Vec::from_iter(all.iter().map(|it| (&it.name, &it.shape, &it.logical))));
-        let text = serde_json::to_vec(&(rank, key_name, typed))
-            .expect("plain data can be written as JSON");
         Version {
             first,
             rank,
-            signature: XxHash3_64::oneshot(&text),
+            signature: signature_of(&(rank, key_name, &typed)),
+            fields_signature: signature_of(&typed[1]),
             key_name: key_name.to_owned(),
             key: key.to_vec(),
             fields: fields.to_vec(),
         }
+    }
+
+    pub(crate) fn has_names(&self, key: &[String], fields: &[String]) -> bool {
+        self.key.iter().map(|it| &it.name).eq(key)
+            && self.fields.iter().map(|it| &it.name).eq(fields)
     }
 
     fn index_of(&self, name: &str) -> Option<usize> {
@@ -87,6 +108,22 @@ impl Timeline {
             Some(next) if next.signature == version.signature => *next = version,
             _ => self.versions.insert(at, version),
         }
+    }
+
+    pub(crate) fn note_snapshot(&mut self, event: Order) {
+        let replaces = |known: &Order| match known.source_position == event.source_position {
+            true => event.timestamp_ms < known.timestamp_ms,
+            false => event.is_after(known),
+        };
+        if event.source_position != Order::NONE && self.snapshot.as_ref().is_none_or(replaces) {
+            self.snapshot = Some(event);
+        }
+    }
+
+    /// Returns the first event of the latest snapshot, if the table had events before it.
+    pub(crate) fn repeated_snapshot(&self) -> Option<Order> {
+        let oldest = self.versions.first()?.first;
+        self.snapshot.filter(|it| oldest.precedes_snapshot(it))
     }
 
     /// Returns a step for each version.
@@ -142,7 +179,19 @@ impl Timeline {
                     old.or_else(|| field.aliases.iter().find_map(with)),
                 );
             }
+            if self.has_fixed_order {
+                unlink_moved(&mut steps[at], &pair[0], &pair[1]);
+            }
         }
         steps
+    }
+}
+
+/// A column that now comes after one that followed it is a new column with the old name.
+fn unlink_moved(step: &mut Step, older: &Version, newer: &Version) {
+    let mut last = None;
+    for (link, field) in step.iter_mut().zip(&newer.fields) {
+        link.take_if(|old| Some(*old) < last && older.fields[*old].name == field.name);
+        last = last.max(*link);
     }
 }

@@ -31,6 +31,8 @@ pub(super) struct Keys {
     deleted: Vec<Option<u128>>,
     /// The TRUNCATE that has been applied.
     truncate: Option<Order>,
+    /// The snapshot for which [`KeyState::unsent`] was found.
+    snapshot: Option<Order>,
     /// If the index has keys whose schemas were unknown: the number of known key schemas then.
     unknown_with: Option<usize>,
     /// The revision of the keys' identities that the index has.
@@ -69,6 +71,7 @@ impl Keys {
             uses_append_times: false,
             deleted: Vec::new(),
             truncate: None,
+            snapshot: None,
             unknown_with: None,
             revision: None,
         }
@@ -80,7 +83,9 @@ impl Keys {
         cut: &ResolvedCut,
         scanner: &mut Scanner<'_>,
         records: &[Offsets],
+        uncommitted: &[Offsets],
     ) -> Result<KeyState, Failure> {
+        self.state.premature.clear();
         self.state
             .values
             .resize_with(records.len(), Offsets::default);
@@ -96,10 +101,10 @@ impl Keys {
                 Ok::<_, Error>(())
             })?;
             if updates.len() >= BATCH_RECORDS {
-                self.apply(&mut updates, brokers, cut, scanner)?;
+                self.apply(&mut updates, brokers, cut, scanner, uncommitted)?;
             }
         }
-        self.apply(&mut updates, brokers, cut, scanner)?;
+        self.apply(&mut updates, brokers, cut, scanner, uncommitted)?;
         for _ in 0..RESCANS_MAX {
             let mut pages = Pages::of(
                 cut,
@@ -131,7 +136,14 @@ impl Keys {
         for (values, basis) in self.state.values.iter_mut().zip(cut.bases()) {
             *values = std::mem::take(values).from(basis.start);
         }
-        self.state.partial = records::common(&self.state.partial, &self.state.values);
+        let snapshot = scanner.columns().history.repeated_snapshot();
+        if std::mem::replace(&mut self.snapshot, snapshot) != snapshot {
+            self.state.unsent =
+                self.select(|it| snapshot.is_some_and(|first| it.precedes_snapshot(&first)))?;
+        }
+        for some in [&mut self.state.partial, &mut self.state.unsent] {
+            *some = records::common(some, &self.state.values);
+        }
         Ok(self.state.clone())
     }
 
@@ -173,15 +185,21 @@ impl Keys {
             return Ok(());
         }
         let truncate = truncate.ok_or(Failure::Outdated)?;
-        let mut gone = Records::new();
-        for item in self.index.items() {
-            let (_, order) = item.map_err(Failure::Index)?;
-            if !order.is_after(&truncate) {
-                records::of_partition(&mut gone, order.partition).insert(order.offset);
-            }
-        }
+        let gone = self.select(|it| !it.is_after(&truncate))?;
         self.state.values = records::without(&self.state.values, &gone);
         Ok(())
+    }
+
+    /// Returns records of the index, including some that later ones have replaced.
+    fn select(&self, is_wanted: impl Fn(&Order) -> bool) -> Result<Records, Failure> {
+        let mut selected = Records::new();
+        for item in self.index.items() {
+            let (_, order) = item.map_err(Failure::Index)?;
+            if is_wanted(&order) {
+                records::of_partition(&mut selected, order.partition).insert(order.offset);
+            }
+        }
+        Ok(selected)
     }
 
     /// Takes updates that are in the order of partition and offset.
@@ -191,6 +209,7 @@ impl Keys {
         brokers: &mut dyn Brokers,
         cut: &ResolvedCut,
         scanner: &mut Scanner<'_>,
+        uncommitted: &[Offsets],
     ) -> Result<(), Failure> {
         if self.uses_append_times {
             set_append_times(updates, brokers, cut)?;
@@ -204,6 +223,10 @@ impl Keys {
         for same in updates.chunk_by_mut(|a, b| a.hash == b.hash) {
             let earlier = lookup.get(same[0].hash).map_err(Failure::Index)?;
             let earlier = earlier.filter(exists);
+            if self.has_events {
+                self.state
+                    .note_premature(same.iter().map(|it| it.order).chain(earlier), uncommitted);
+            }
             let mut winner = None;
             let mut best = earlier;
             let runs = same.chunk_by_mut(|a, b| a.order.partition == b.order.partition);
@@ -239,6 +262,29 @@ impl Keys {
         updates.retain(|it| it.is_last);
         let items = updates.drain(..).map(|it| (it.hash, it.order));
         self.index.put(items, exists).map_err(Failure::Index)
+    }
+}
+
+impl KeyState {
+    /// Takes the events of one key.
+    fn note_premature(
+        &mut self,
+        events: impl Iterator<Item = Order> + Clone,
+        uncommitted: &[Offsets],
+    ) {
+        let is_new = |it: &Order| records::has(uncommitted, it.partition, it.offset);
+        let is_partial = |it: &Order| records::has(&self.partial, it.partition, it.offset);
+        let Some(row) = events
+            .clone()
+            .filter(|it| !is_new(it))
+            .reduce(|a, b| if b.replaces(&a) { b } else { a })
+        else {
+            return;
+        };
+        let mut late = events.filter(|it| it.partition != row.partition && row.is_after(it));
+        if is_partial(&row) && late.any(|it| is_new(&it)) {
+            records::of_partition(&mut self.premature, row.partition).insert(row.offset);
+        }
     }
 }
 

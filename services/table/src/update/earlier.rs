@@ -11,7 +11,7 @@ use crate::table::Table;
 
 pub(super) struct Earlier {
     pub(super) columns: Columns,
-    /// The records that a state table had.
+    /// The records that a state table had, unless their rows cannot be trusted.
     pub(super) values: Records,
     /// The files of a log table have their records only after [`Earlier::live`].
     files: Vec<(Part, Data)>,

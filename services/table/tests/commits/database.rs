@@ -10,7 +10,17 @@ use serde_json::{Map, Value, json};
 
 use super::PARTITIONS;
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Style {
+    OneTable,
+    /// The table has three partitions, whose events are routed to one topic.
+    Partitioned,
+    /// The converter has `schemas.enable=false`, so the events state no defaults.
+    WithoutSchemas,
+}
+
 pub(super) struct Database {
+    pub(super) style: Style,
     pub(super) random: StdRng,
     /// Connect's schemas of the columns. The key is first, and the large value second.
     pub(super) columns: Vec<Value>,
@@ -31,6 +41,7 @@ impl Database {
     pub(super) fn new(seed: u64) -> Database {
         let columns = [("id", "int32"), ("big", "string"), ("a", "int32")];
         Database {
+            style: Style::OneTable,
             random: StdRng::seed_from_u64(seed),
             columns: columns
                 .map(|(name, of)| json!({"field": name, "type": of}))
@@ -46,25 +57,40 @@ impl Database {
     fn send(&mut self, operation: &str, id: Option<i32>, after: &Value) {
         self.position += 1;
         let row = |name| json!({"field": name, "type": "struct", "fields": self.columns});
-        let numbers = ["ts_ms", "lsn"].map(|name| json!({"field": name, "type": "int64"}));
-        let source = json!({"field": "source", "type": "struct", "fields": numbers});
+        let parts = [("ts_ms", "int64"), ("lsn", "int64"), ("table", "string")];
+        let parts = parts.map(|(name, of)| json!({"field": name, "type": of}));
+        let source = json!({"field": "source", "type": "struct", "fields": parts});
         let fields = [
             row("before"),
             row("after"),
             source,
             json!({"field": "op", "type": "string"}),
         ];
-        let source = json!({"ts_ms": 1, "lsn": self.position});
-        let embedded = |fields: &[Value], payload: Value| {
+        let table = id
+            .filter(|_| self.style == Style::Partitioned)
+            .map_or(0, |it| it / 4);
+        let source = json!({"ts_ms": 1, "lsn": self.position, "table": table.to_string()});
+        // `Value` would sort the columns by their names.
+        let cell = |column: &Value| format!("{}:{}", column["field"], after[name_of(column)]);
+        let cells = Vec::from_iter(self.columns.iter().map(cell)).join(",");
+        let after = if after.is_null() {
+            "null".to_owned()
+        } else {
+            format!("{{{cells}}}")
+        };
+        let embedded = |fields: &[Value], payload: String| {
             let schema = json!({"type": "struct", "fields": fields});
-            format!(r#"{{"schema":{schema},"payload":{payload}}}"#).into_bytes()
+            match self.style {
+                Style::WithoutSchemas => payload.into_bytes(),
+                _ => format!(r#"{{"schema":{schema},"payload":{payload}}}"#).into_bytes(),
+            }
         };
         let record = Record {
-            key: id.map(|id| embedded(&self.columns[..1], json!({"id": id}))),
+            key: id.map(|id| embedded(&self.columns[..1], json!({"id": id}).to_string())),
             timestamp_ms: Some(self.position),
             ..value_record(&embedded(
                 &fields,
-                json!({"op": operation, "after": after, "source": source}),
+                format!(r#"{{"op":"{operation}","after":{after},"source":{source}}}"#),
             ))
         };
         let partition = (id.unwrap_or(0) + self.key_version) % PARTITIONS;
@@ -118,7 +144,9 @@ impl Database {
         match self.random.random_range(0..9) {
             0..4 => {
                 let name = ["a", "b"][self.random.random_range(0..2)];
-                let default = Value::from(self.random.random::<bool>().then_some(self.position));
+                let has_default =
+                    self.random.random::<bool>() && self.style != Style::WithoutSchemas;
+                let default = Value::from(has_default.then_some(self.position));
                 let is_new = self
                     .columns
                     .extract_if(.., |it| it["field"] == name)
@@ -142,7 +170,7 @@ impl Database {
                 self.renames.push((name, new));
             }
             5 if at > 1 => self.columns[at]["type"] = "int64".into(),
-            6 => {
+            6 if self.style != Style::Partitioned => {
                 self.rows.clear();
                 self.send("t", None, &Value::Null);
             }
@@ -156,6 +184,17 @@ impl Database {
                 self.columns[0] = json!({"field": "id", "type": of, "default": self.key_version});
             }
         }
-        self.change_a_row();
+        self.show_migration();
+    }
+
+    /// The first partition is the busy one. Without schemas, a delete event here has no columns.
+    fn show_migration(&mut self) {
+        if self.style == Style::OneTable {
+            return self.change_a_row();
+        }
+        self.change_row(0);
+        if !self.rows.contains_key(&0) {
+            self.change_row(0);
+        }
     }
 }

@@ -5,7 +5,7 @@ use anyhow::Context as _;
 use ottla_table::verify::verify;
 use serde_json::Value;
 
-use super::database::{Database, name_of};
+use super::database::{Database, Style, name_of};
 use super::*;
 
 fn produce(world: &World, events: impl Iterator<Item = (i32, Record)>) -> Result<()> {
@@ -18,10 +18,14 @@ fn produce(world: &World, events: impl Iterator<Item = (i32, Record)>) -> Result
 
 fn check(world: &World, database: &Database) -> Result<()> {
     let (names, mut rows) = reader::fields(world.export()?)?;
-    ensure!(
-        names == Vec::from_iter(database.columns.iter().map(name_of)),
-        "{names:?}"
-    );
+    let wanted = Vec::from_iter(database.columns.iter().map(name_of));
+    if database.style == Style::OneTable {
+        ensure!(names == wanted, "{names:?}");
+    } else {
+        // These tables keep dropped columns, and infer none from nulls.
+        let project = |row: &Value| wanted.iter().map(|it| (it, row[it].clone())).collect();
+        rows = rows.iter().map(project).collect();
+    }
     rows.sort_by_key(|row| row["id"].as_i64());
     let expected = Value::from_iter(database.rows.values().cloned());
     ensure!(
@@ -48,10 +52,14 @@ fn check(world: &World, database: &Database) -> Result<()> {
     Ok(())
 }
 
-fn run(seed: u64) -> Result<()> {
+fn run(style: Style, seed: u64) -> Result<()> {
     let (mut world, _broker, _folder) = World::start("state")?;
     world.format = "debezium";
     let mut database = Database::new(seed);
+    database.style = style;
+    if style != Style::OneTable {
+        (0..12).for_each(|id| database.change_row(id));
+    }
     let is_down = Arc::new(Mutex::new(false));
     let new_committer = || {
         let is_down = Arc::clone(&is_down);
@@ -62,6 +70,7 @@ fn run(seed: u64) -> Result<()> {
     };
     let mut committers = [new_committer()?, new_committer()?];
     let mut settings = settings();
+    settings.hints.infers = style == Style::WithoutSchemas;
     for round in 0..20 {
         database.change_a_row();
         for _ in 0..database.random.random_range(0..12) {
@@ -102,7 +111,39 @@ fn run(seed: u64) -> Result<()> {
 
 #[test]
 fn a_state_table_equals_its_database_through_migrations() -> Result<()> {
-    (0..quick_or_long(4, 100)).try_for_each(run)
+    (0..quick_or_long(4, 100)).try_for_each(|seed| run(Style::OneTable, seed))
+}
+
+#[test]
+fn partitions_that_are_routed_to_one_topic_follow_each_others_migrations() -> Result<()> {
+    // In seed 5, a placeholder overtakes its value in another partition.
+    (3..quick_or_long(6, 100)).try_for_each(|seed| run(Style::Partitioned, seed))
+}
+
+#[test]
+fn events_without_schemas_follow_migrations() -> Result<()> {
+    (0..quick_or_long(3, 100)).try_for_each(|seed| run(Style::WithoutSchemas, seed))
+}
+
+#[test]
+fn a_rebuild_gives_a_log_table_of_level_1_the_columns_of_a_new_one() -> Result<()> {
+    let (mut world, _broker, _folder) = World::start("log")?;
+    world.format = "auto";
+    let mut database = Database::new(1);
+    database.change_a_row();
+    produce(&world, database.events.drain(..))?;
+    let mut committer = world.healthy()?;
+    committer.settings = None;
+    world.commit(&mut committer, FOREVER)?;
+    ensure!(reader::fields(world.export()?)?.0 == ["value"]);
+    committer.settings = Some(Settings {
+        rebuild: "1".to_owned(),
+        ..settings()
+    });
+    world.commit(&mut committer, FOREVER)?;
+    let names = reader::fields(world.export()?)?.0;
+    ensure!(names == ["before", "after", "source", "op"], "{names:?}");
+    Ok(())
 }
 
 #[test]

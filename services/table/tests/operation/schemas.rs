@@ -49,7 +49,12 @@ impl Node {
         self.register(subject, Format::Avro, &record.to_string())
     }
 
-    fn put(&self, partition: i32, key: impl Into<Vec<u8>>, value: impl AsRef<[u8]>) -> Result<()> {
+    pub(super) fn put(
+        &self,
+        partition: i32,
+        key: impl Into<Vec<u8>>,
+        value: impl AsRef<[u8]>,
+    ) -> Result<()> {
         let record = client::Record {
             key: Some(key.into()),
             value: Some(value.as_ref().to_vec()).filter(|it| !it.is_empty()),
@@ -58,7 +63,7 @@ impl Node {
         client::produce(self.broker.bootstrap(), "t", partition, &[record], &[]).map(drop)
     }
 
-    fn wait_for_fields(&self, expected: Value) -> Result<()> {
+    pub(super) fn wait_for_fields(&self, expected: Value) -> Result<()> {
         eventually(|| {
             let found = Value::from(reader::fields(&self.tables())?.1);
             ensure!(found == expected, "{found} instead of {expected}");
@@ -67,7 +72,7 @@ impl Node {
         .with_context(|| self.broker.settings().log_tail())
     }
 
-    fn has_fields(&self, expected: Value) -> Result<()> {
+    pub(super) fn has_fields(&self, expected: Value) -> Result<()> {
         self.wait_for_fields(expected)?;
         self.run("table verify t").map(drop)
     }
@@ -222,6 +227,21 @@ fn plain_json_gets_inferred_columns_also_in_rows_that_only_the_table_has() -> Re
 }
 
 #[test]
+fn a_null_payload_of_connects_json_converter_deletes_its_row() -> Result<()> {
+    let node = Node::start(&[STATE])?;
+    let schema = json!({"type": "struct", "fields": [{"field": "n", "type": "int32"}]});
+    let value = |payload: Value| json!({"schema": schema, "payload": payload}).to_string();
+    node.put(0, "1", value(json!({"n": 1})))?;
+    node.put(0, "2", value(json!({"n": null})))?;
+    node.has_fields(json!([{"n": 1}, {"n": null}]))?;
+    node.put(0, "1", value(Value::Null))?;
+    node.has_fields(json!([{"n": null}]))?;
+    let node = node.restart()?;
+    node.run("table rebuild t --wait")?;
+    node.has_fields(json!([{"n": null}]))
+}
+
+#[test]
 fn values_without_an_id_take_the_named_subject_and_message() -> Result<()> {
     let protobuf = "syntax = \"proto3\"; message A { string s = 1; } message B { int32 n = 1; }";
     let json = r#"{"type": "object", "properties": {"n": {"type": "integer"}}}"#;
@@ -344,4 +364,98 @@ fn a_wrong_message_does_not_replace_the_only_copy_of_a_value() -> Result<()> {
     node.configure("ottla.table.value.subject", "s")?;
     node.run("table rebuild t --wait")?;
     node.has("\x08\x07").map(drop)
+}
+
+#[test]
+fn a_field_that_the_named_subject_declares_late_has_its_values_and_not_its_default() -> Result<()> {
+    let register = |node: &Node, properties: Value| {
+        let schema = json!({"type": "object", "properties": properties});
+        node.register("s", Format::Json, &schema.to_string())
+    };
+    let number = json!({"type": "integer"});
+    let node = Node::start(&[
+        ("ottla.table.value.subject", "s"),
+        ("ottla.table.renames", "a:b"),
+    ])?;
+    register(&node, json!({"a": number}))?;
+    node.configure(STATE.0, STATE.1)?;
+    node.put(0, "1", r#"{"a": 1, "d": 5}"#)?;
+    node.put(0, "2", r#"{"a": 2}"#)?;
+    node.has_fields(json!([{"a": 1}, {"a": 2}]))?;
+    let added = json!({"type": "integer", "default": 7});
+    register(&node, json!({"a": number, "d": added}))?;
+    node.put(0, "3", r#"{"a": 3, "d": 6}"#)?;
+    node.has_fields(json!([{"a": 1, "d": 5}, {"a": 2, "d": 7}, {"a": 3, "d": 6}]))?;
+    register(&node, json!({"b": number, "d": added}))?;
+    node.put(0, "1", r#"{"b": 4, "d": 8}"#)?;
+    let rows = json!([{"b": 2, "d": 7}, {"b": 3, "d": 6}, {"b": 4, "d": 8}]);
+    node.has_fields(rows.clone())?;
+    node.run("table rebuild t --wait")?;
+    node.has_fields(rows)
+}
+
+#[test]
+fn a_nested_field_follows_its_aliases() -> Result<()> {
+    let node = Node::start(&[STATE])?;
+    let names = ["zip", "postcode", "code"];
+    for (at, name) in names.into_iter().enumerate() {
+        let aliases = &names[at.saturating_sub(1)..at];
+        let fields = json!([{"name": name, "type": "int", "aliases": aliases}]);
+        let inner = json!({"type": "record", "name": "Address", "fields": fields});
+        let schema = node.avro("t-value", json!([field("to", inner)]))?;
+        node.put(0, name, schema.of(json!({"to": {name: at}})))?;
+        node.has_fields((0..=at).map(|it| json!({"to": {name: it}})).collect())?;
+    }
+    Ok(())
+}
+
+#[test]
+fn keys_that_cannot_be_matched_with_their_rows_are_reported() -> Result<()> {
+    let key = |node: &Node, subject: &str, name: &str, column: &str| {
+        let schema = json!({"type": "record", "name": name, "fields": [field(column, "int")]});
+        let schema = node.register(subject, Format::Avro, &schema.to_string())?;
+        node.put(0, schema.of(json!({column: 1})), "value")
+    };
+    for (name, column) in [("Renamed", "id"), ("Key", "renamed")] {
+        let node = Node::start(&[STATE])?;
+        key(&node, "t-key", "Key", "id")?;
+        node.has("value")?;
+        node.has_no_problem()?;
+        key(&node, "t-key", name, column)?;
+        node.reports("may have been renamed without an alias")?;
+    }
+    let node = Node::start(&[STATE])?;
+    key(&node, "other-key", "Key", "id")?;
+    node.reports("a schema is unknown")?;
+    client::produce(
+        node.broker.bootstrap(),
+        "t",
+        0,
+        &[client::value_record(b"x")],
+        &[],
+    )?;
+    node.reports("records without a key have no row")
+}
+
+#[test]
+fn an_applications_own_schema_and_payload_are_inferred_like_other_properties() -> Result<()> {
+    let node = Node::start(&[LOG, ("ottla.table.value.infer", "true")])?;
+    let document = json!({"schema": {"type": "order"}, "payload": {"n": 2}});
+    node.put(0, "1", document.to_string())?;
+    node.has_fields(json!([document]))
+}
+
+#[test]
+fn a_key_whose_schema_id_is_in_a_header_has_the_row_of_the_same_key_with_a_prefix() -> Result<()> {
+    let node = Node::start(&[STATE])?;
+    let schema = node.avro("t-key", json!([field("id", "int")]))?;
+    let mut id = schema.of(json!({"id": 1}));
+    node.put(0, id.clone(), "old")?;
+    let record = client::Record {
+        key: Some(id.split_off(SchemaId::prefix(schema.0).len())),
+        headers: vec![("__key_schema_id".to_owned(), Some(id))],
+        ..client::value_record(b"new")
+    };
+    client::produce(node.broker.bootstrap(), "t", 0, &[record], &[])?;
+    node.has("new").map(drop)
 }

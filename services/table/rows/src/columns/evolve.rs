@@ -156,10 +156,7 @@ impl Fields {
 
     /// Returns a name that needs no escaping, and that differs from the others in more than case.
     fn free_name(&self, member: &Member, is_root: bool) -> String {
-        let letters = member.name.chars().take(MAX_NAME_CHARS);
-        let letters = letters.map(|c| if c.is_alphanumeric() { c } else { '_' });
-        let wanted = Some(String::from_iter(letters)).filter(|name| !name.is_empty());
-        let wanted = wanted.unwrap_or_else(|| "_".to_owned());
+        let wanted = escaped_name(member);
         let mut taken = BTreeSet::from_iter(self.columns.iter().map(|it| it.name.to_lowercase()));
         if is_root && !matches!(member.identity, Identity::Added(_)) {
             taken.extend(RESERVED.map(str::to_owned));
@@ -171,6 +168,25 @@ impl Fields {
             name = format!("{wanted}_{number}");
         }
         name
+    }
+}
+
+fn escaped_name(member: &Member) -> String {
+    let letters = member.name.chars().take(MAX_NAME_CHARS);
+    let letters = letters.map(|c| if c.is_alphanumeric() { c } else { '_' });
+    let name = Some(String::from_iter(letters)).filter(|name| !name.is_empty());
+    name.unwrap_or_else(|| "_".to_owned())
+}
+
+impl Column {
+    /// Whether the column has the member's name, with or without a number.
+    pub(super) fn is_named_after(&self, member: &Member) -> bool {
+        let is_number = |it: &str| {
+            it.strip_prefix('_')
+                .is_some_and(|it| it.parse::<u32>().is_ok())
+        };
+        let suffix = self.name.strip_prefix(&escaped_name(member));
+        suffix.is_some_and(|it| it.is_empty() || is_number(it))
     }
 }
 

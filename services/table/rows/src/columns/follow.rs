@@ -17,7 +17,7 @@ pub(crate) fn has_field_named_key(members: &[Member]) -> bool {
 
 impl Columns {
     /// Removes the columns of fields that none of these rows feeds, or in which a nested field
-    /// would get a second column. Returns true if there was one.
+    /// would get a second column or keep an old name. Returns true if there was one.
     pub(crate) fn retain_fed_by(&mut self, rows: &[&[Member]]) -> bool {
         let mut fed = BTreeSet::new();
         let mut split = BTreeSet::new();
@@ -96,9 +96,12 @@ impl Fields {
                 (Kind::Struct(fields), Shape::Struct(members)) => members
                     .iter()
                     .zip(fields.resolve(members))
-                    .any(|(member, id)| match id {
-                        Some(id) => fields.would_split(id, &member.shape),
-                        None => fields.links.iter().any(|it| it.0 == member.identity),
+                    .any(|(member, id)| match id.and_then(|it| fields.column(it)) {
+                        Some(column) => {
+                            !column.is_named_after(member) || within(&column.kind, &member.shape)
+                        }
+                        None => (fields.links.iter())
+                            .any(|it| it.0 == member.identity || member.aliases.contains(&it.0)),
                     }),
                 (Kind::List(inner), Shape::List(shape))
                 | (Kind::Map(_, inner), Shape::Map(_, shape)) => within(&inner.kind, shape),

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_protocol::schema_id::Part;
-use ottla_schema::typed::{Cell, Datum, Identity, Member, Shape};
+use ottla_schema::typed::{Cell, Datum, Identity, Member, Primitive, Shape};
+use serde::de::IgnoredAny;
 
 use super::{Content, MAX_PLANS, Mapper};
 use crate::debezium::{Event, Typed, is_placeholder};
@@ -27,6 +28,8 @@ pub(crate) struct Versions {
     /// The source and the version of the last record.
     source: String,
     last: Option<Arc<Version>>,
+    /// The version of the last event without a schema.
+    last_inferred: Option<Arc<Version>>,
     /// The number of changes after which earlier events may belong to another version.
     pub(crate) migrations: usize,
     /// No version is added.
@@ -44,7 +47,7 @@ impl Versions {
     /// Returns the place of the last event in another history.
     pub(crate) fn place_in(&self, history: &History, order: &Order) -> Option<Place> {
         let mut all = history.timelines.iter();
-        let at = all.position(|it| it.is_stream && it.source == self.source)?;
+        let at = all.position(|it| it.is_stream && !it.is_inferred && it.source == self.source)?;
         Some((
             at,
             history.timelines[at]
@@ -59,7 +62,8 @@ impl Mapper<'_> {
         !self.options.is_log && self.columns.history.rules != Rules::Basic
     }
 
-    /// Returns the place of a record's version, and adds that version if it is new.
+    /// Returns the place of the version that gives a record its columns, and adds that version if
+    /// it is new. An inferred record has none.
     pub(crate) fn place(
         &mut self,
         input: &Input<'_>,
@@ -67,7 +71,10 @@ impl Mapper<'_> {
         fields: &[Member],
         event: Option<&Event<'_>>,
     ) -> Option<Place> {
-        if !self.follows_changes() || self.decoder.is_inferred {
+        if !self.follows_changes() {
+            return None;
+        } else if self.decoder.is_inferred {
+            self.follow_inferred_event(input, event?);
             return None;
         }
         let order = event.map_or_else(|| Order::of(input), |it| it.order(input, &self.values));
@@ -93,28 +100,94 @@ impl Mapper<'_> {
                 };
                 (version.into(), name, contents.map(Content::clone))
             });
+        let like = Arc::clone(like);
         versions.source.clear();
         match event {
             Some(event) => {
                 event.put_table(&self.values, &mut versions.source);
-                versions.last = Some(Arc::clone(like));
+                versions.last = Some(Arc::clone(&like));
             }
             None => versions.source.push_str(name),
         }
-        let is_stream = event.is_some();
+        self.place_version(&like, order, event)
+    }
+
+    /// An event without a schema still lists its columns, so it shows the migrations that change
+    /// their names. This notes their doubts, and empties the columns that were replaced.
+    fn follow_inferred_event(&mut self, input: &Input<'_>, event: &Event<'_>) {
+        let order = event.order(input, &self.values);
+        let names = std::mem::take(&mut self.decoder.inferring.event_columns);
+        let key: Option<BTreeMap<String, IgnoredAny>> =
+            input.key.and_then(|it| serde_json::from_slice(it).ok());
+        let key = Vec::from_iter(key.unwrap_or_default().into_keys());
+        let last = &mut self.versions.last_inferred;
+        last.take_if(|it| !it.has_names(&key, &names));
+        let like = Arc::clone(last.get_or_insert_with(|| {
+            let untyped = |name: &String| Member::named(name, Shape::Primitive(Primitive::Json));
+            let [key, fields] = [&key, &names].map(|all| Vec::from_iter(all.iter().map(untyped)));
+            Version::new(order, None, ("", &key), &fields).into()
+        }));
+        self.versions.source.clear();
+        event.put_table(&self.values, &mut self.versions.source);
+        let place = (!names.is_empty()).then(|| self.place_version(&like, order, Some(event)));
+        let Some((timeline, version)) = place.flatten() else {
+            return;
+        };
+        let mapping = &self.versions.mappings[timeline][version];
+        self.doubts.extend_from_slice(&mapping.doubts);
+        let (Shape::Struct(fields), Cell::Struct(first)) = event.image else {
+            return;
+        };
+        for (doubt, _) in &mapping.doubts {
+            let is_own = |at: usize| mapping.name_of(at) == Some(&doubt.column);
+            let field = fields.iter().position(|it| *it.name == *doubt.column);
+            if let Some(at) = field.filter(|_| !(0..names.len()).any(is_own)) {
+                self.values.set(first + at, Cell::Null);
+            }
+        }
+    }
+
+    /// Finds or adds a version in the timeline of [`Versions::source`].
+    fn place_version(
+        &mut self,
+        like: &Version,
+        order: Order,
+        event: Option<&Event<'_>>,
+    ) -> Option<Place> {
+        let place = self.find_or_add(like, order, event)?;
+        if event.is_some_and(|it| it.is_of_snapshot(&self.values)) {
+            self.columns.history.timelines[place.0].note_snapshot(order);
+        }
+        Some(place)
+    }
+
+    fn find_or_add(
+        &mut self,
+        like: &Version,
+        order: Order,
+        event: Option<&Event<'_>>,
+    ) -> Option<Place> {
+        let versions = &mut self.versions;
+        let kind = (event.is_some(), self.decoder.is_inferred);
         let timelines = &self.columns.history.timelines;
         let at = timelines
             .iter()
-            .position(|it| it.is_stream == is_stream && it.source == versions.source);
+            .position(|it| (it.is_stream, it.is_inferred) == kind && it.source == versions.source);
         let at = at.unwrap_or(timelines.len());
-        let index = match timelines.get(at).map_or(Err(0), |it| it.find(like, &order)) {
+        let has_ended = |index: usize| {
+            versions.mappings[at][index]
+                .until
+                .is_some_and(|it| order.is_after(&it))
+        };
+        let found = timelines.get(at).map_or(Err(0), |it| it.find(like, &order));
+        let index = match found.and_then(|it| if has_ended(it) { Err(it + 1) } else { Ok(it) }) {
             Ok(index) => return Some((at, index)),
             Err(_) if versions.is_closed => return None,
             Err(index) => index,
         };
         if versions.mappings.iter().map(Vec::len).sum::<usize>() >= MAX_VERSIONS {
             self.doubts
-                .push((Doubt::of_rows(Cause::TooManyVersions), input.timestamp_ms));
+                .push((Doubt::of_rows(Cause::TooManyVersions), order.timestamp_ms));
             return None;
         }
         versions.mappings = self.columns.revise(|history| {
@@ -122,7 +195,10 @@ impl Mapper<'_> {
                 let source = versions.source.clone();
                 history.timelines.push(Timeline {
                     source,
-                    is_stream,
+                    is_stream: kind.0,
+                    is_inferred: kind.1,
+                    has_fixed_order: event.is_some_and(|it| it.is_from_postgres(&self.values)),
+                    snapshot: None,
                     versions: Vec::new(),
                 });
             }

@@ -38,6 +38,8 @@ pub(crate) struct Mapping {
     pub(crate) doubts: Vec<(Doubt, i64)>,
     /// For each field of the version: a number that it has in all versions.
     pub(crate) lineages: Vec<usize>,
+    /// From this event on, the same schema is a later version, as a sibling has shown.
+    pub(crate) until: Option<Order>,
 }
 
 impl Mapping {
@@ -83,15 +85,22 @@ impl<'t> Lineage<'t> {
 }
 
 impl Timeline {
-    /// Returns a mapping for each version.
-    pub(crate) fn mappings(&self, mode: Mode, renames: &[(String, String)]) -> Vec<Mapping> {
+    /// Returns the mappings of the versions with these indexes.
+    pub(super) fn mappings(
+        &self,
+        indexes: &[usize],
+        mode: Mode,
+        renames: &[(String, String)],
+    ) -> Vec<Mapping> {
         let lineages = self.lineages(renames);
-        Vec::from_iter((0..self.versions.len()).map(|at| self.mapping(at, &lineages, mode)))
+        Vec::from_iter(indexes.iter().map(|at| self.mapping(*at, &lineages, mode)))
     }
 
     /// Returns the first event after the last change of the primary key. After it, a new row may
     /// have replaced an unrelated one whose old key had the same value.
     pub(crate) fn key_change(&self, renames: &[(String, String)]) -> Option<Order> {
+        // A key without a schema is its bytes, which include the names.
+        let renames = if self.is_inferred { &[] } else { renames };
         let steps = self.steps(renames).into_iter().skip(1);
         let changed = self.versions.windows(2).zip(steps).rfind(|(pair, step)| {
             let [old, new] = [&pair[0], &pair[1]];
@@ -229,9 +238,13 @@ fn cause_of(older: &Version, field: &Member, index: usize, step: &Step) -> Optio
     let name_of = |old: usize| older.fields[old].name.as_str().into();
     let Some(old) = step[index] else {
         let dropped = (0..older.fields.len()).filter(is_dropped);
-        let likeliest = dropped
-            .min_by_key(|old| (older.fields[*old].shape != field.shape, old.abs_diff(index)));
+        let has_its_name = |old: usize| older.fields[old].name == field.name;
+        let likeliest = dropped.min_by_key(|old| {
+            let has_other_type = older.fields[*old].shape != field.shape;
+            (has_other_type, has_its_name(*old), old.abs_diff(index))
+        });
         return Some(match likeliest {
+            Some(old) if has_its_name(old) => Cause::Moved,
             Some(old) => Cause::MaybeRenamed(name_of(old)),
             None if is_computed(&field.default) => Cause::ComputedDefault,
             None => Cause::Added,

@@ -1,0 +1,151 @@
+//! Debezium's events that do not describe their table completely.
+
+use serde_json::{Value, json};
+
+use super::*;
+
+const DEBEZIUM: (&str, &str) = ("ottla.table.format", "debezium");
+
+/// The events of one PostgreSQL table, whose key is its column `id`.
+struct Connector<'a> {
+    node: &'a Node,
+    has_schemas: bool,
+    position: i64,
+    /// The value of `source.snapshot`. The position does not advance during a snapshot.
+    snapshot: &'static str,
+}
+
+impl Connector<'_> {
+    fn of(node: &Node) -> Connector<'_> {
+        Connector {
+            node,
+            has_schemas: true,
+            position: 0,
+            snapshot: "false",
+        }
+    }
+
+    /// Returns Connect's schema of these cells, and their JSON in this order.
+    fn record(name: &str, cells: &[(&str, Value)]) -> (Value, String) {
+        let field = |(name, value): &(&str, Value)| json!({"field": name, "type": if value.is_string() { "string" } else { "int64" }});
+        let fields = Vec::from_iter(cells.iter().map(field));
+        let cells = Vec::from_iter(cells.iter().map(|(name, it)| format!("{name:?}:{it}")));
+        (
+            json!({"field": name, "type": "struct", "fields": fields}),
+            format!("{{{}}}", cells.join(",")),
+        )
+    }
+
+    fn encode(&self, (schema, payload): (Value, String)) -> Vec<u8> {
+        match self.has_schemas {
+            true => format!(r#"{{"schema":{schema},"payload":{payload}}}"#).into(),
+            false => payload.into(),
+        }
+    }
+
+    fn send(&mut self, operation: &str, row: &[(&str, Value)]) -> Result<()> {
+        self.position += i64::from(self.snapshot != "true");
+        let source = [
+            ("connector", json!("postgresql")),
+            ("snapshot", json!(self.snapshot)),
+            ("ts_ms", json!(self.position)),
+            ("lsn", json!(self.position)),
+        ];
+        let (after, source) = (Self::record("after", row), Self::record("source", &source));
+        let fields = json!([after.0, source.0, {"field": "op", "type": "string"}]);
+        let payload = format!(
+            r#"{{"op":"{operation}","after":{},"source":{}}}"#,
+            after.1, source.1
+        );
+        let key = Some(&row[..1]).filter(|it| it[0].0 == "id");
+        let record = client::Record {
+            key: key.map(|it| self.encode(Self::record("key", it))),
+            ..client::value_record(
+                &self.encode((json!({"type": "struct", "fields": fields}), payload)),
+            )
+        };
+        client::produce(self.node.broker.bootstrap(), "t", 0, &[record], &[]).map(drop)
+    }
+
+    fn snapshot(&mut self, ids: &[i64]) -> Result<()> {
+        self.snapshot = "first";
+        for id in ids {
+            self.send("r", &[("id", json!(id))])?;
+            self.snapshot = "true";
+        }
+        Ok(())
+    }
+}
+
+#[test]
+fn rows_that_a_second_snapshot_lacks_are_reported_until_they_are_deleted() -> Result<()> {
+    let node = Node::start(&[STATE, DEBEZIUM])?;
+    let mut connector = Connector::of(&node);
+    for _ in 0..2 {
+        connector.snapshot(&[1, 2, 3])?;
+    }
+    node.has_fields(json!([{"id": 1}, {"id": 2}, {"id": 3}]))?;
+    node.has_no_problem()?;
+    connector.snapshot(&[1, 3])?;
+    node.wait_for_fields(json!([{"id": 2}, {"id": 1}, {"id": 3}]))?;
+    node.reports("a new snapshot has not sent some older rows")?;
+    ensure!(node.run("table verify t").is_err());
+    node.put(
+        0,
+        connector.encode(Connector::record("key", &[("id", json!(2))])),
+        "",
+    )?;
+    node.has_fields(json!([{"id": 1}, {"id": 3}]))?;
+    node.has_no_problem()
+}
+
+#[test]
+fn a_source_without_a_primary_key_is_reported() -> Result<()> {
+    let node = Node::start(&[STATE, DEBEZIUM])?;
+    Connector::of(&node).send("c", &[("n", json!(1))])?;
+    node.reports("the source has no primary key")?;
+    ensure!(node.run("table verify t").is_err());
+    Ok(())
+}
+
+#[test]
+fn a_column_of_postgres_that_has_moved_to_the_end_is_a_new_one() -> Result<()> {
+    let node = Node::start(&[STATE, DEBEZIUM])?;
+    let mut connector = Connector::of(&node);
+    connector.send(
+        "c",
+        &[("id", json!(1)), ("a", json!(10)), ("b", json!("x"))],
+    )?;
+    connector.send(
+        "c",
+        &[("id", json!(2)), ("b", json!("y")), ("a", json!(20))],
+    )?;
+    node.wait_for_fields(json!([{"id": 1, "b": "x", "a": null}, {"id": 2, "b": "y", "a": 20}]))?;
+    node.reports("column a has moved")
+}
+
+#[test]
+fn events_without_schemas_keep_large_binary_values_and_name_a_renamed_column() -> Result<()> {
+    let node = Node::start(&[STATE, DEBEZIUM, ("ottla.table.value.infer", "true")])?;
+    let mut connector = Connector {
+        has_schemas: false,
+        ..Connector::of(&node)
+    };
+    let placeholder = json!("X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==");
+    connector.send(
+        "c",
+        &[("id", json!(1)), ("big", json!("AAE=")), ("n", json!(1))],
+    )?;
+    connector.send(
+        "u",
+        &[("id", json!(1)), ("big", placeholder), ("n", json!(2))],
+    )?;
+    connector.send(
+        "c",
+        &[("id", json!(2)), ("big", json!("")), ("m", json!(3))],
+    )?;
+    node.reports("add n:m to ottla.table.renames")?;
+    node.configure("ottla.table.renames", "n:m")?;
+    node.has_fields(json!([{"id": 1, "big": "AAE=", "m": 2}, {"id": 2, "big": "", "m": 3}]))?;
+    node.has_no_problem()
+}
