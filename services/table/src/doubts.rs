@@ -96,15 +96,9 @@ impl Doubts {
     /// Replaces the doubts that follow from the table's history. `unsent` are the records that
     /// precede its repeated snapshot.
     pub(crate) fn follow(&mut self, history: &History, live: &[Offsets], unsent: &[Offsets]) {
-        use Cause::{KeyChanged, KeyRenamed, NoKey, NoPrimaryKey, NotInSnapshot, TruncateIgnored};
-        self.0.retain(|it| {
-            !matches!(
-                it.doubt.cause,
-                KeyChanged | KeyRenamed | NotInSnapshot | TruncateIgnored
-            )
-        });
+        self.0.retain(|it| !it.doubt.follows_from_history());
         for (cause, time_ms) in history.lasting_doubts() {
-            if let NoKey | NoPrimaryKey = cause {
+            if let Cause::NoKey | Cause::NoPrimaryKey = cause {
                 let offsets = BTreeMap::new();
                 self.note(Doubt::of_rows(cause), &Doubted { time_ms, offsets });
             } else {
@@ -112,7 +106,7 @@ impl Doubts {
             }
         }
         if let Some(first) = history.repeated_snapshot() {
-            self.note_rows(NotInSnapshot, first.timestamp_ms, unsent);
+            self.note_rows(Cause::NotInSnapshot, first.timestamp_ms, unsent);
         }
     }
 

@@ -51,7 +51,7 @@ impl InferringReader {
         let mut tree = Tree::parse(str::from_utf8(bytes).ok()?).ok()?;
         tree.as_object()?;
         self.event_columns.clear();
-        if self.expects_events && tree.get("op").and(tree.get("source")).is_some() {
+        if self.expects_events && ["op", "source"].iter().all(|it| tree.get(it).is_some()) {
             let row = ["after", "before"]
                 .into_iter()
                 .find_map(|it| tree.get(it)?.as_object());
@@ -59,7 +59,7 @@ impl InferringReader {
             for name in ["before", "after"] {
                 tree.get_mut(name)
                     .into_iter()
-                    .for_each(|row| rename(row, renames));
+                    .for_each(|row| prepare_event_row(row, renames));
             }
         } else {
             rename(&mut tree, renames);
@@ -80,6 +80,16 @@ impl InferringReader {
             read.tree(&tree, values)
                 .map(|cell| (Arc::clone(shape), cell)),
         )
+    }
+}
+
+/// Debezium's placeholder for a large map is a map. It must not be taken for the column's value.
+fn prepare_event_row(row: &mut Tree, renames: &[(String, String)]) {
+    rename(row, renames);
+    for (_, value) in row.entries_mut() {
+        if let Some(text) = value.get("__debezium_unavailable_value") {
+            *value = text.clone();
+        }
     }
 }
 

@@ -111,6 +111,13 @@ impl<'s> Event<'s> {
         self.text("connector", values) == Some("postgresql")
     }
 
+    /// Returns the table's full name in its database server.
+    pub(crate) fn full_table_name(&self, values: &Values) -> String {
+        ["db", "schema", "table"]
+            .map(|it| self.text(it, values).unwrap_or_default())
+            .join("/")
+    }
+
     /// Appends the name of the database table. A topic may have the events of several.
     pub(crate) fn put_table(&self, values: &Values, name: &mut String) {
         let text = |name| self.text(name, values);

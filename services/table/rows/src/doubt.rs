@@ -38,6 +38,9 @@ pub enum Cause {
     NoKey,
     NoPrimaryKey,
     KeyRenamed,
+    KeysShared,
+    SourceRenamed,
+    ParentInSnapshot,
 }
 
 /// The rows with one doubt.
@@ -68,6 +71,22 @@ impl Doubt {
         )
     }
 
+    /// Whether each commit finds the doubt anew in [`History`](crate::History).
+    pub fn follows_from_history(&self) -> bool {
+        matches!(
+            self.cause,
+            Cause::KeyChanged
+                | Cause::KeyRenamed
+                | Cause::KeysShared
+                | Cause::NoKey
+                | Cause::NoPrimaryKey
+                | Cause::NotInSnapshot
+                | Cause::ParentInSnapshot
+                | Cause::SourceRenamed
+                | Cause::TruncateIgnored
+        )
+    }
+
     /// Returns the cause and the remedy.
     pub fn explanation(&self) -> String {
         let column = &self.column;
@@ -84,8 +103,11 @@ impl Doubt {
             Cause::SchemaUnknown => "register it for this topic with its id, and rebuild the table",
             Cause::TruncateIgnored => "give each table its own topic",
             Cause::NoKey | Cause::NoPrimaryKey => "ottla.table=log keeps every record",
-            Cause::NotInSnapshot => "if it is complete and had no filter, send tombstones for them",
+            Cause::NotInSnapshot => "send tombstones for the keys that the source no longer has",
             Cause::KeyRenamed => "if they are the same keys, send tombstones for their old forms",
+            Cause::ParentInSnapshot => "if so, capture only one of them, into a new topic",
+            Cause::KeysShared => "unless their keys never overlap, give each table its own topic",
+            Cause::SourceRenamed => "if it is the same table, take a new snapshot into a new topic",
             Cause::KeyChanged | Cause::TooManyVersions | Cause::DeletesMayBeLost => {
                 "take a new snapshot into a new topic"
             }
@@ -109,7 +131,15 @@ impl Doubt {
             Cause::SchemaUnknown => {
                 "a schema is unknown, so its rows may miss migrations and changes of their keys"
             }
-            Cause::KeyChanged => "the primary key has changed, so rows may be doubled or missing",
+            Cause::KeyChanged => {
+                "the primary key has changed, or its encoding, so rows may be doubled or missing"
+            }
+            Cause::KeysShared => {
+                "several tables have keys without schemas, and equal keys share one row"
+            }
+            Cause::SourceRenamed => {
+                "a table or its connector may have been renamed, which doubles its rows"
+            }
             Cause::TooManyVersions => "the topic has too many schemas to follow its migrations",
             Cause::TruncateIgnored => {
                 "a TRUNCATE is not applied, because the topic has the events of several tables"
@@ -119,6 +149,9 @@ impl Doubt {
             }
             Cause::NotInSnapshot => {
                 "a new snapshot has not sent some older rows, so the source may have deleted them"
+            }
+            Cause::ParentInSnapshot => {
+                "a snapshot may have read both a table and its partitions, which doubles the rows"
             }
             Cause::NoKey => "records without a key have no row",
             Cause::NoPrimaryKey => "the source has no primary key, so its events have no row",

@@ -8,6 +8,7 @@ use ottla_schema::typed::{Identity, Inferred};
 use serde::{Deserialize, Serialize};
 
 use crate::kept::KeptSchemas;
+use crate::key_forms::KeyForms;
 use crate::timeline::{Mapping, Mode, Timeline};
 use crate::{Cause, Columns, Error, Options, Order, Schemas};
 
@@ -59,7 +60,9 @@ pub struct History {
     /// A key may have records with different bytes, or in different partitions. Compaction treats
     /// those as different keys, so it can remove a delete and keep the deleted record.
     pub has_scattered_keys: bool,
-    /// The doubts that one record is enough for, with the timestamp of the first such record.
+    #[serde(default)]
+    pub(crate) key_forms: KeyForms,
+    /// The doubts that one record is enough for, with that record's timestamp.
     #[serde(default)]
     noticed: Vec<(Cause, i64)>,
     /// Increases whenever the rows that were written must be converted again.
@@ -76,9 +79,25 @@ impl History {
         streams.any(|it| Some(&it.source) != first)
     }
 
+    /// Notes a doubt, unless it is known. One that the user has accepted thus stays accepted.
     pub(crate) fn notice(&mut self, cause: Cause, timestamp_ms: i64) {
         if !self.noticed.iter().any(|it| it.0 == cause) {
             self.noticed.push((cause, timestamp_ms.max(0)));
+        }
+    }
+
+    pub(crate) fn notice_again(&mut self, cause: Cause, timestamp_ms: i64) {
+        self.noticed
+            .retain(|it| it.0 != cause || it.1 >= timestamp_ms);
+        self.notice(cause, timestamp_ms);
+    }
+
+    /// Takes an update or a delete of a key that has had no event. If another table has the same
+    /// columns, the key's row is probably one of that table, which has been renamed.
+    pub fn notice_change_without_row(&mut self, timestamp_ms: i64) {
+        let all = &self.timelines;
+        if all.iter().any(|it| it.twins(all).next().is_some()) {
+            self.notice(Cause::SourceRenamed, timestamp_ms);
         }
     }
 
@@ -109,10 +128,13 @@ impl History {
         });
         let ignored = self.truncate.filter(|_| self.has_several_streams());
         let ignored = ignored.map(|it| (Cause::TruncateIgnored, it.timestamp_ms));
+        let all = &self.timelines;
+        let parents = all.iter().filter_map(|it| it.snapshot_as_parent(all));
         Vec::from_iter(
             changes
                 .map(|it| (Cause::KeyChanged, it.timestamp_ms))
                 .chain(ignored)
+                .chain(parents.map(|it| (Cause::ParentInSnapshot, it.timestamp_ms)))
                 .chain(self.noticed.iter().cloned()),
         )
     }
@@ -211,8 +233,8 @@ impl Columns {
         }
     }
 
-    /// Prepares for a conversion of all records. With other rules, it chooses columns as a new table
-    /// does. The fields of a log table keep their columns, whose names depend on the order of rows.
+    /// Prepares for a conversion of all records. With other rules, it chooses columns as a new
+    /// table does. A log table with fields keeps its columns, whose names depend on row order.
     pub fn restart(&mut self, options: Options, has_other_rules: bool) {
         // JSON has no field numbers, so only its earlier versions can follow a rename.
         let keeps_versions =

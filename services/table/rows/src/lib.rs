@@ -16,6 +16,7 @@ mod file;
 mod hashes;
 mod history;
 mod kept;
+mod key_forms;
 mod mapper;
 mod order;
 mod plan;

@@ -512,7 +512,7 @@ fn adder(
 }
 
 impl Content {
-    fn typed(&self) -> Option<Typed<'_>> {
+    pub(crate) fn typed(&self) -> Option<Typed<'_>> {
         match self {
             Content::Typed(shape, cell) => Some((shape, *cell)),
             _ => None,

@@ -28,6 +28,8 @@ pub struct Change<'s> {
     /// Equal for the records of one row.
     pub identity: &'s [u8],
     pub effect: Effect,
+    /// The record is an event for a row that existed before.
+    pub needs_row: bool,
     pub order: Order,
 }
 
@@ -102,6 +104,7 @@ impl<'a> Scanner<'a> {
         let key = self.identify(input)?;
         let mut order = Order::of(input);
         let mut effect = input.value.map_or(Effect::Tombstone, |_| Effect::Value);
+        let mut needs_row = false;
         let mapper = &mut self.mapper;
         if mapper.options.unwrap_debezium
             && mapper.follows_changes()
@@ -127,6 +130,27 @@ impl<'a> Scanner<'a> {
             mapper.follow_inferred(fields);
             let place = (!fields.is_empty())
                 .then(|| mapper.place(input, [&key, &value], fields, Some(&event)));
+            needs_row = event.operation != Operation::Other;
+            // A key that refers to an unknown schema has its own report.
+            if let Some(bytes) = input
+                .key
+                .filter(|it| key.typed().is_some() || !it.starts_with(&[0]))
+                && place.is_some()
+            {
+                let history = &mut mapper.columns.history;
+                let table = || event.full_table_name(&mapper.values);
+                let undecoded = key.typed().is_none().then_some(bytes);
+                match history
+                    .key_forms
+                    .add(&mapper.versions.source, table, undecoded)
+                {
+                    Some(Cause::KeysShared) => {
+                        history.notice(Cause::KeysShared, input.timestamp_ms)
+                    }
+                    Some(cause) => history.notice_again(cause, input.timestamp_ms),
+                    None => {}
+                }
+            }
             self.event = Some((value, place.flatten(), order));
         }
         if input.key.is_none() && input.value.is_some() && mapper.follows_changes() {
@@ -140,6 +164,7 @@ impl<'a> Scanner<'a> {
         Ok(input.key.map(|_| Change {
             identity,
             effect,
+            needs_row,
             order,
         }))
     }

@@ -76,9 +76,8 @@ impl Version {
         }
     }
 
-    pub(crate) fn has_names(&self, key: &[String], fields: &[String]) -> bool {
-        self.key.iter().map(|it| &it.name).eq(key)
-            && self.fields.iter().map(|it| &it.name).eq(fields)
+    pub(crate) fn has_columns(&self, key: &[Member], fields: &[String]) -> bool {
+        self.key == key && self.fields.iter().map(|it| &it.name).eq(fields)
     }
 
     fn index_of(&self, name: &str) -> Option<usize> {

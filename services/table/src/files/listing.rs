@@ -41,8 +41,8 @@ impl Listing {
 
 impl Files {
     /// Has the next snapshot list all data files as its own. ClickHouse takes a file's schema from
-    /// the snapshot in its entry, and cannot select a struct's field if that schema is an older one.
-    /// The entries keep their status and sequence numbers, so incremental readers skip them.
+    /// the snapshot in its entry, and cannot select a struct's field if that schema is older. The
+    /// entries keep their status and sequence numbers, so incremental readers skip them.
     pub(crate) fn list_again(&mut self, draft: &Draft) {
         self.manifests.retain(|it| it.0.content != Content::Data);
         for data in self.data.values_mut() {

@@ -45,6 +45,7 @@ struct Update {
     order: Order,
     /// The record has replaced all others of its key.
     is_last: bool,
+    needs_row: bool,
 }
 
 pub(super) enum Failure {
@@ -177,6 +178,7 @@ impl Keys {
             hash,
             order,
             is_last: false,
+            needs_row: change.needs_row,
         }))
     }
 
@@ -218,6 +220,7 @@ impl Keys {
         let mut lookup = self.index.lookup();
         let exists = |it: &Order| it.offset >= cut.bases()[it.partition as usize].start;
         let mut is_scattered = false;
+        let mut without_row = None;
         let mut removed = vec![Vec::new(); self.deleted.len()];
         let mut remove = |it: &Order| removed[it.partition as usize].push(it.offset);
         for same in updates.chunk_by_mut(|a, b| a.hash == b.hash) {
@@ -226,6 +229,10 @@ impl Keys {
             if self.has_events {
                 self.state
                     .note_premature(same.iter().map(|it| it.order).chain(earlier), uncommitted);
+                let is_new = |it: &Order| records::has(uncommitted, it.partition, it.offset);
+                if earlier.is_none() && same.iter().all(|it| it.needs_row && is_new(&it.order)) {
+                    without_row = Some(same[0].order.timestamp_ms);
+                }
             }
             let mut winner = None;
             let mut best = earlier;
@@ -248,7 +255,11 @@ impl Keys {
         if is_scattered && !self.has_events && !self.uses_append_times {
             return Err(Failure::KeyInTwoPartitions);
         }
-        scanner.columns().history.has_scattered_keys |= is_scattered;
+        let history = &mut scanner.columns().history;
+        history.has_scattered_keys |= is_scattered;
+        without_row
+            .into_iter()
+            .for_each(|it| history.notice_change_without_row(it));
         for (values, mut removed) in self
             .state
             .values

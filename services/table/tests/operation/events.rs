@@ -10,6 +10,8 @@ const DEBEZIUM: (&str, &str) = ("ottla.table.format", "debezium");
 struct Connector<'a> {
     node: &'a Node,
     has_schemas: bool,
+    prefix: &'static str,
+    table: &'static str,
     position: i64,
     /// The value of `source.snapshot`. The position does not advance during a snapshot.
     snapshot: &'static str,
@@ -20,6 +22,8 @@ impl Connector<'_> {
         Connector {
             node,
             has_schemas: true,
+            prefix: "shop",
+            table: "orders",
             position: 0,
             snapshot: "false",
         }
@@ -27,11 +31,12 @@ impl Connector<'_> {
 
     /// Returns Connect's schema of these cells, and their JSON in this order.
     fn record(name: &str, cells: &[(&str, Value)]) -> (Value, String) {
-        let field = |(name, value): &(&str, Value)| json!({"field": name, "type": if value.is_string() { "string" } else { "int64" }});
+        let type_of = |it: &Value| if it.is_string() { "string" } else { "int64" };
+        let field = |(name, it): &(&str, Value)| json!({"field": name, "type": type_of(it)});
         let fields = Vec::from_iter(cells.iter().map(field));
         let cells = Vec::from_iter(cells.iter().map(|(name, it)| format!("{name:?}:{it}")));
         (
-            json!({"field": name, "type": "struct", "fields": fields}),
+            json!({"field": name, "name": name, "type": "struct", "fields": fields}),
             format!("{{{}}}", cells.join(",")),
         )
     }
@@ -43,10 +48,19 @@ impl Connector<'_> {
         }
     }
 
+    fn key(&self, cells: &[(&str, Value)]) -> Vec<u8> {
+        self.encode(Self::record(
+            &format!("{}.{}.Key", self.prefix, self.table),
+            cells,
+        ))
+    }
+
     fn send(&mut self, operation: &str, row: &[(&str, Value)]) -> Result<()> {
         self.position += i64::from(self.snapshot != "true");
         let source = [
             ("connector", json!("postgresql")),
+            ("name", json!(self.prefix)),
+            ("table", json!(self.table)),
             ("snapshot", json!(self.snapshot)),
             ("ts_ms", json!(self.position)),
             ("lsn", json!(self.position)),
@@ -59,7 +73,7 @@ impl Connector<'_> {
         );
         let key = Some(&row[..1]).filter(|it| it[0].0 == "id");
         let record = client::Record {
-            key: key.map(|it| self.encode(Self::record("key", it))),
+            key: key.map(|it| self.key(it)),
             ..client::value_record(
                 &self.encode((json!({"type": "struct", "fields": fields}), payload)),
             )
@@ -90,13 +104,20 @@ fn rows_that_a_second_snapshot_lacks_are_reported_until_they_are_deleted() -> Re
     node.wait_for_fields(json!([{"id": 2}, {"id": 1}, {"id": 3}]))?;
     node.reports("a new snapshot has not sent some older rows")?;
     ensure!(node.run("table verify t").is_err());
-    node.put(
-        0,
-        connector.encode(Connector::record("key", &[("id", json!(2))])),
-        "",
-    )?;
+    node.put(0, connector.key(&[("id", json!(2))]), "")?;
     node.has_fields(json!([{"id": 1}, {"id": 3}]))?;
     node.has_no_problem()
+}
+
+#[test]
+fn a_snapshot_of_a_table_and_of_its_partitions_is_reported() -> Result<()> {
+    let node = Node::start(&[STATE, DEBEZIUM])?;
+    let mut connector = Connector::of(&node);
+    for table in ["orders", "orders_2026"] {
+        connector.table = table;
+        connector.snapshot(&[1])?;
+    }
+    node.reports("both a table and its partitions")
 }
 
 #[test]
@@ -148,4 +169,69 @@ fn events_without_schemas_keep_large_binary_values_and_name_a_renamed_column() -
     node.configure("ottla.table.renames", "n:m")?;
     node.has_fields(json!([{"id": 1, "big": "AAE=", "m": 2}, {"id": 2, "big": "", "m": 3}]))?;
     node.has_no_problem()
+}
+
+#[test]
+fn events_that_give_a_row_another_identity_are_reported() -> Result<()> {
+    type Change = fn(&mut Connector<'_>);
+    let cases: [(bool, Change, &str, &str); 5] = [
+        (false, |it| it.has_schemas = true, "u", "or its encoding"),
+        (true, |it| it.has_schemas = false, "u", "or its encoding"),
+        (true, |it| it.table = "sales", "u", "may have been renamed"),
+        (true, |it| it.prefix = "store", "r", "may have been renamed"),
+        (
+            false,
+            |it| it.table = "users",
+            "c",
+            "equal keys share one row",
+        ),
+    ];
+    for (has_schemas, change, operation, report) in cases {
+        let node = Node::start(&[STATE, DEBEZIUM, ("ottla.table.value.infer", "true")])?;
+        let mut connector = Connector {
+            has_schemas,
+            ..Connector::of(&node)
+        };
+        connector.send("c", &[("id", json!(1))])?;
+        node.has_fields(json!([{"id": 1}]))?;
+        change(&mut connector);
+        connector.send(operation, &[("id", json!(1))])?;
+        node.reports(report)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_column_leaves_when_all_partitions_have_dropped_it() -> Result<()> {
+    let node = Node::start(&[STATE, DEBEZIUM])?;
+    let mut connector = Connector::of(&node);
+    let mut insert = |table, id: i64, has_column: bool| {
+        connector.table = table;
+        let row = [("id", json!(id)), ("a", json!("x"))];
+        connector.send("c", &row[..1 + usize::from(has_column)])
+    };
+    insert("first", 1, true)?;
+    insert("second", 2, true)?;
+    insert("first", 3, false)?;
+    node.has_fields(json!([{"id": 1, "a": null}, {"id": 2, "a": "x"}, {"id": 3, "a": null}]))?;
+    insert("second", 4, false)?;
+    node.has_fields(json!([{"id": 1}, {"id": 2}, {"id": 3}, {"id": 4}]))?;
+    node.has_no_problem()
+}
+
+#[test]
+fn the_placeholder_for_a_map_without_a_schema_is_reported() -> Result<()> {
+    let node = Node::start(&[STATE, DEBEZIUM, ("ottla.table.value.infer", "true")])?;
+    let mut connector = Connector {
+        has_schemas: false,
+        ..Connector::of(&node)
+    };
+    let placeholder = "__debezium_unavailable_value";
+    connector.send("c", &[("id", json!(1)), ("map", json!({"a": "b"}))])?;
+    connector.send(
+        "u",
+        &[("id", json!(1)), ("map", json!({placeholder: placeholder}))],
+    )?;
+    node.wait_for_fields(json!([{"id": 1, "map": null}]))?;
+    node.reports("column map is NULL")
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use ottla_protocol::schema_id::Part;
 use ottla_schema::typed::{Cell, Datum, Identity, Member, Primitive, Shape};
-use serde::de::IgnoredAny;
 
 use super::{Content, MAX_PLANS, Mapper};
 use crate::debezium::{Event, Typed, is_placeholder};
@@ -26,7 +25,7 @@ pub(crate) struct Versions {
     /// By the forms of key and value. The contents keep those addresses from being used again.
     known: BTreeMap<[usize; 2], (Arc<Version>, String, [Content; 2])>,
     /// The source and the version of the last record.
-    source: String,
+    pub(crate) source: String,
     last: Option<Arc<Version>>,
     /// The version of the last event without a schema.
     last_inferred: Option<Arc<Version>>,
@@ -74,7 +73,7 @@ impl Mapper<'_> {
         if !self.follows_changes() {
             return None;
         } else if self.decoder.is_inferred {
-            self.follow_inferred_event(input, event?);
+            self.follow_inferred_event(input, contents[0], event?);
             return None;
         }
         let order = event.map_or_else(|| Order::of(input), |it| it.order(input, &self.values));
@@ -114,18 +113,16 @@ impl Mapper<'_> {
 
     /// An event without a schema still lists its columns, so it shows the migrations that change
     /// their names. This notes their doubts, and empties the columns that were replaced.
-    fn follow_inferred_event(&mut self, input: &Input<'_>, event: &Event<'_>) {
+    fn follow_inferred_event(&mut self, input: &Input<'_>, key: &Content, event: &Event<'_>) {
         let order = event.order(input, &self.values);
         let names = std::mem::take(&mut self.decoder.inferring.event_columns);
-        let key: Option<BTreeMap<String, IgnoredAny>> =
-            input.key.and_then(|it| serde_json::from_slice(it).ok());
-        let key = Vec::from_iter(key.unwrap_or_default().into_keys());
+        let key = key.typed().map_or(&[][..], |it| fields_of(it.0));
         let last = &mut self.versions.last_inferred;
-        last.take_if(|it| !it.has_names(&key, &names));
+        last.take_if(|it| !it.has_columns(key, &names));
         let like = Arc::clone(last.get_or_insert_with(|| {
             let untyped = |name: &String| Member::named(name, Shape::Primitive(Primitive::Json));
-            let [key, fields] = [&key, &names].map(|all| Vec::from_iter(all.iter().map(untyped)));
-            Version::new(order, None, ("", &key), &fields).into()
+            let fields = Vec::from_iter(names.iter().map(untyped));
+            Version::new(order, None, ("", key), &fields).into()
         }));
         self.versions.source.clear();
         event.put_table(&self.values, &mut self.versions.source);

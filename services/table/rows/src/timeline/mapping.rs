@@ -17,7 +17,7 @@ pub(crate) const FIELD_NAMED_KEY: &str = "field key";
 pub(crate) enum Mode {
     /// The table has exactly the columns of the newest version.
     Newest,
-    /// Columns follow renames and wider types, and dropped ones stay.
+    /// Columns follow renames and wider types. Outside a change stream, dropped ones stay.
     Union,
     /// Columns keep their names and types.
     Frozen,
@@ -85,7 +85,7 @@ impl<'t> Lineage<'t> {
 }
 
 impl Timeline {
-    /// Returns the mappings of the versions with these indexes.
+    /// Returns the mappings of the table's own versions, which have these indexes.
     pub(super) fn mappings(
         &self,
         indexes: &[usize],
@@ -93,14 +93,17 @@ impl Timeline {
         renames: &[(String, String)],
     ) -> Vec<Mapping> {
         let lineages = self.lineages(renames);
-        Vec::from_iter(indexes.iter().map(|at| self.mapping(*at, &lineages, mode)))
+        let last_own = indexes.last().copied().unwrap_or(0);
+        Vec::from_iter(
+            indexes
+                .iter()
+                .map(|at| self.mapping(*at, last_own, &lineages, mode)),
+        )
     }
 
     /// Returns the first event after the last change of the primary key. After it, a new row may
     /// have replaced an unrelated one whose old key had the same value.
     pub(crate) fn key_change(&self, renames: &[(String, String)]) -> Option<Order> {
-        // A key without a schema is its bytes, which include the names.
-        let renames = if self.is_inferred { &[] } else { renames };
         let steps = self.steps(renames).into_iter().skip(1);
         let changed = self.versions.windows(2).zip(steps).rfind(|(pair, step)| {
             let [old, new] = [&pair[0], &pair[1]];
@@ -147,7 +150,7 @@ impl Timeline {
         all
     }
 
-    fn mapping(&self, at: usize, lineages: &[Lineage<'_>], mode: Mode) -> Mapping {
+    fn mapping(&self, at: usize, last_own: usize, lineages: &[Lineage<'_>], mode: Mode) -> Mapping {
         let version = &self.versions[at];
         let newest = self.versions.len() - 1;
         let time_of = |at: usize| self.versions[at].first.timestamp_ms;
@@ -168,7 +171,10 @@ impl Timeline {
                         .doubts
                         .push((Doubt::new(&lineage.last().name, cause), time_of(at)));
                 }
-            } else if mode == Mode::Newest || lineage.is_replaced && self.is_stream {
+            } else if self.is_stream
+                && (lineage.is_replaced || mode != Mode::Frozen && lineage.end() <= last_own)
+            {
+                // A sibling's drop is not enough, because this table may be a shard that keeps it.
                 continue;
             } else if lineage.is_replaced && lineage.field_in(at).is_some() {
                 // The schema without the field may be that of another producer.
@@ -251,7 +257,7 @@ fn cause_of(older: &Version, field: &Member, index: usize, step: &Step) -> Optio
         });
     };
     let before = &older.fields[old];
-    if !is_widening(&before.shape, &field.shape) || before.logical != field.logical {
+    if !is_widening(&before.shape, &field.shape) || !keeps_meaning(before, field) {
         return Some(Cause::TypeChanged);
     }
     // PostgreSQL adds columns only at the end. One that appears in the middle is a renamed one.
@@ -262,4 +268,14 @@ fn cause_of(older: &Version, field: &Member, index: usize, step: &Step) -> Optio
     let mut next = (old + 1..older.fields.len()).take_while(is_dropped);
     let twin = next.find(|it| !is_key && older.fields[*it].shape == field.shape);
     twin.map(|it| Cause::MaybeReplaced(name_of(it)))
+}
+
+/// Whether the logical type is the same, or only has more digits of a second.
+fn keeps_meaning(before: &Member, after: &Member) -> bool {
+    let [before, after] = [before, after].map(|it| it.logical.as_deref().unwrap_or_default());
+    let finer = |name: &str| before.strip_prefix("io.debezium.time.") == Some(name);
+    before == after
+        || after
+            .strip_prefix("io.debezium.time.Micro")
+            .is_some_and(finer)
 }

@@ -4,8 +4,30 @@
 //! do not change never shows the migration itself.
 
 use super::{Mapping, Mode, Timeline, Version};
+use crate::Order;
 
 impl Timeline {
+    /// Returns the other tables that have had the same columns.
+    pub(crate) fn twins<'a>(&self, all: &'a [Timeline]) -> impl Iterator<Item = &'a Timeline> {
+        let is_own = |theirs: &Version| self.versions.iter().any(|it| it.has_fields_of(theirs));
+        let others = all
+            .iter()
+            .filter(|it| self.is_stream && it.is_stream && it.source != self.source);
+        others.filter(move |it| it.versions.iter().any(is_own))
+    }
+
+    /// Returns this table's snapshot if it has probably read the rows of the other tables again.
+    /// A partitioned table has the columns of its partitions, and its name usually begins theirs.
+    pub(crate) fn snapshot_as_parent(&self, all: &[Timeline]) -> Option<Order> {
+        let name = self.source.trim_end_matches('/');
+        let is_partition = |it: &Timeline| {
+            it.source
+                .strip_prefix(name)
+                .is_some_and(|it| it.starts_with('_'))
+        };
+        self.snapshot.filter(|_| self.twins(all).any(is_partition))
+    }
+
     /// Returns a mapping for each version. `all` are the timelines of the topic.
     pub(crate) fn mappings_among(
         &self,
