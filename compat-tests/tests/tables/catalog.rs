@@ -60,6 +60,8 @@ fn the_catalog_answers_in_icebergs_form_and_refuses_writes() -> Result<()> {
         ("HEAD namespaces/ottla", 204, ""),
         ("HEAD namespaces/other", 404, ""),
         ("HEAD namespaces/ottla/tables/a.b%7Eerrors", 204, ""),
+        ("HEAD namespaces/ottla%1Fa/tables/b", 204, ""),
+        ("HEAD namespaces/other%1Fa/tables/b", 404, ""),
         ("HEAD namespaces/ottla/tables/plain", 404, ""),
         ("GET namespaces/other/tables", 404, "NoSuchNamespace"),
         ("GET namespaces/ottla/tables/plain", 404, "NoSuchTable"),

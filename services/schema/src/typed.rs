@@ -2,7 +2,7 @@
 //! becomes [`Cell`]s of that shape in a reusable buffer. What has no shape, such as a recursive
 //! type, becomes JSON text.
 
-mod connect;
+pub(crate) mod connect;
 mod datum;
 pub(crate) mod documents;
 mod inferred;
@@ -66,7 +66,8 @@ pub struct Member {
     pub shape: Shape,
     /// The value for records of versions that lack this member.
     pub default: Datum,
-    /// The name of the logical type. It may change while the shape stays the same.
+    /// The name of the logical type. It may change while the shape stays the same. An enum of
+    /// Debezium is followed by `=` and its values, which are separated by commas.
     pub logical: Option<String>,
 }
 

@@ -32,7 +32,10 @@ impl Doubts {
 
     pub(crate) fn note(&mut self, doubt: Doubt, rows: &Doubted) {
         // The other doubts concern all rows up to some offset.
-        let is_of_cells = matches!(doubt.cause, Cause::Unfit | Cause::Unavailable);
+        let is_of_cells = matches!(
+            doubt.cause,
+            Cause::Unfit | Cause::Unavailable | Cause::Undeclared
+        );
         let at = self
             .0
             .binary_search_by(|it| it.doubt.cmp(&doubt))
@@ -98,7 +101,7 @@ impl Doubts {
     pub(crate) fn follow(&mut self, history: &History, live: &[Offsets], unsent: &[Offsets]) {
         self.0.retain(|it| !it.doubt.follows_from_history());
         for (cause, time_ms) in history.lasting_doubts() {
-            if let Cause::NoKey | Cause::NoPrimaryKey = cause {
+            if let Cause::NoKey | Cause::NoPrimaryKey | Cause::InsertBeforeDelete = cause {
                 let offsets = BTreeMap::new();
                 self.note(Doubt::of_rows(cause), &Doubted { time_ms, offsets });
             } else {

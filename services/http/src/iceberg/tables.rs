@@ -25,6 +25,10 @@ use crate::state::run_blocking;
 
 /// The end of the name of a table of errors. No topic has a `~` in its name.
 const ERRORS: &str = "~errors";
+const LEVEL_SEPARATOR: char = '\u{1f}';
+/// The tables that engines derive from a table's metadata. Some also exist with the prefix `all_`.
+const METADATA_TABLES: &str = "changes data_files delete_files entries files history manifests \
+                               metadata_log_entries partitions position_deletes refs snapshots";
 /// How long a request waits for the store. The store's own retries may take minutes.
 const STORE_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -163,17 +167,38 @@ async fn of_store<T: Send + 'static>(
     Ok(answer?)
 }
 
-/// Checks the right first, so that a user without it does not learn whether the topic exists.
+/// ClickHouse asks for `ottla.shop.orders` as `orders` in a namespace `ottla.shop`. Other engines
+/// ask for the metadata table `ottla.orders.snapshots` in the same way first, and go on only if
+/// there is no such table.
 fn find(node: &UserSession, path: TablePath, right: Operation) -> Reply<(String, TopicId, Part)> {
     let Path((namespace, table)) = path?;
-    // Engines look for `ottla.orders.snapshots` in a namespace `ottla.orders` first, and go on
-    // only after this kind of error.
-    if namespace != NAMESPACE {
-        return Err(no_table(format!("The tables are in {NAMESPACE}")));
+    if namespace == NAMESPACE {
+        return find_by_name(node, &table, right);
     }
+    let unknown = || no_table(format!("The tables are in {NAMESPACE}"));
+    let levels = namespace
+        .strip_prefix(NAMESPACE)
+        .and_then(|it| it.strip_prefix(LEVEL_SEPARATOR));
+    let parent = levels.ok_or_else(unknown)?.replace(LEVEL_SEPARATOR, ".");
+    node.must_be_ready()?;
+    let is_metadata = METADATA_TABLES
+        .split(' ')
+        .any(|it| it == table.trim_start_matches("all_"));
+    if is_metadata && table_of(&*node.broker()?, &parent).is_some() {
+        return Err(unknown());
+    }
+    find_by_name(node, &format!("{parent}.{table}"), right).map_err(|_| unknown())
+}
+
+/// Checks the right first, so that a user without it does not learn whether the topic exists.
+fn find_by_name(
+    node: &UserSession,
+    table: &str,
+    right: Operation,
+) -> Reply<(String, TopicId, Part)> {
     let (topic, part) = match table.strip_suffix(ERRORS) {
         Some(topic) => (topic, Part::Errors),
-        None => (table.as_str(), Part::Rows),
+        None => (table, Part::Rows),
     };
     node.must_be_ready()?;
     node.must_be_allowed(right, ResourceType::Topic, topic)?;

@@ -6,7 +6,7 @@ use super::{Avro, Field, Id, Kind, Logical, PathError, Record, Type};
 use crate::Invalid;
 use crate::tree::Tree;
 use crate::typed::leaf::{CONNECT_DECIMAL, CONNECT_PRECISION, Compound, Leaf};
-use crate::typed::{Cell, Datum, Expansion, Identity, Member, Primitive, Shape, Values};
+use crate::typed::{Cell, Datum, Expansion, Identity, Member, Primitive, Shape, Values, connect};
 
 pub(crate) enum Read {
     Null,
@@ -152,7 +152,15 @@ impl Avro {
             Kind::Union(union) => self.not_null(&union.branches).next()?,
             _ => id,
         };
-        self.types[id].meaning.clone()
+        let one = &self.types[id];
+        let parameters = one
+            .properties
+            .iter()
+            .find(|it| it.0 == "connect.parameters");
+        Some(connect::logical_name(
+            one.meaning.as_ref()?,
+            parameters.map(|it| &it.1),
+        ))
     }
 
     pub(crate) fn read(

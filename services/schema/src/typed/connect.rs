@@ -73,6 +73,14 @@ impl ConnectReader {
     }
 }
 
+/// Returns [`Member::logical`](super::Member::logical) for a type with Connect's parameters.
+pub(crate) fn logical_name(name: &str, parameters: Option<&Tree>) -> String {
+    match parameters.and_then(|it| text(it, "allowed")) {
+        Some(allowed) => format!("{name}={allowed}"),
+        None => name.to_owned(),
+    }
+}
+
 fn text<'a>(tree: &'a Tree, key: &str) -> Option<&'a str> {
     tree.get(key)?.as_str()
 }
@@ -107,7 +115,8 @@ fn nested(schema: &Tree, expansion: &mut Expansion<*const Tree>) -> Option<Plann
         "struct" => {
             let fields = schema.get("fields")?.as_array()?.iter();
             let annotations = fields.clone().filter_map(|one| {
-                Some((text(one, "field")?, one.get("default"), text(one, "name")))
+                let logical = text(one, "name").map(|it| logical_name(it, one.get("parameters")));
+                Some((text(one, "field")?, one.get("default"), logical))
             });
             let planned =
                 fields.filter_map(|one| Some((text(one, "field")?, plan(one, expansion))));

@@ -56,7 +56,7 @@ pub(crate) fn object<'a>(
 /// Sets the defaults and the logical types of a planned object's members.
 pub(crate) fn annotate<'a>(
     (shape, read): &mut Planned,
-    annotations: impl Iterator<Item = (&'a str, Option<&'a Tree>, Option<&'a str>)>,
+    annotations: impl Iterator<Item = (&'a str, Option<&'a Tree>, Option<String>)>,
 ) {
     let (Shape::Struct(members), Read::Struct(reads, _)) = (shape, read) else {
         return;
@@ -68,7 +68,7 @@ pub(crate) fn annotate<'a>(
             let cell = default.and_then(|tree| read.tree(tree, &mut values).ok());
             let member = &mut members[*place];
             member.default = Datum::of(&member.shape, cell.unwrap_or(Cell::Null), &values);
-            member.logical = logical.map(str::to_owned);
+            member.logical = logical;
         }
     }
 }

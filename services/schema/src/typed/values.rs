@@ -310,6 +310,15 @@ impl Values {
         self.unmapped.iter().filter(|it| it.2).map(|it| &it.0[..])
     }
 
+    /// Whether the record's value has a property of this name that its schema does not declare.
+    pub fn has_undeclared(&self, name: &str) -> bool {
+        let mut names = self
+            .unmapped
+            .iter()
+            .filter_map(|it| it.0.strip_prefix("/value/"));
+        names.any(|it| it.replace("~1", "/").replace("~0", "~") == name)
+    }
+
     pub fn retain_unmapped(&mut self, is_wanted: impl Fn(&str) -> bool) {
         self.unmapped.retain(|it| is_wanted(&it.0));
     }

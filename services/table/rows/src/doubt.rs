@@ -41,6 +41,8 @@ pub enum Cause {
     KeysShared,
     SourceRenamed,
     ParentInSnapshot,
+    Undeclared,
+    InsertBeforeDelete,
 }
 
 /// The rows with one doubt.
@@ -81,6 +83,7 @@ impl Doubt {
                 | Cause::NoKey
                 | Cause::NoPrimaryKey
                 | Cause::NotInSnapshot
+                | Cause::InsertBeforeDelete
                 | Cause::ParentInSnapshot
                 | Cause::SourceRenamed
                 | Cause::TruncateIgnored
@@ -98,7 +101,9 @@ impl Doubt {
         }
         let remedy = match self.cause {
             Cause::Split => "run `ottla table rebuild`",
-            Cause::Unfit => "read those values from _kafka_unmapped, or change them at the source",
+            Cause::Unfit | Cause::Undeclared => {
+                "read those values from _kafka_unmapped, or change them at the source"
+            }
             Cause::Unavailable => "set REPLICA IDENTITY FULL, and send the rows again",
             Cause::SchemaUnknown => "register it for this topic with its id, and rebuild the table",
             Cause::TruncateIgnored => "give each table its own topic",
@@ -152,6 +157,11 @@ impl Doubt {
             }
             Cause::ParentInSnapshot => {
                 "a snapshot may have read both a table and its partitions, which doubles the rows"
+            }
+            Cause::Undeclared => "is NULL where a record has it, but that record's schema does not",
+            Cause::InsertBeforeDelete => {
+                "a key was inserted before its old row was deleted, as a DEFERRABLE key allows, so \
+                 the new row is missing"
             }
             Cause::NoKey => "records without a key have no row",
             Cause::NoPrimaryKey => "the source has no primary key, so its events have no row",

@@ -86,7 +86,7 @@ impl History {
         }
     }
 
-    pub(crate) fn notice_again(&mut self, cause: Cause, timestamp_ms: i64) {
+    pub fn notice_again(&mut self, cause: Cause, timestamp_ms: i64) {
         self.noticed
             .retain(|it| it.0 != cause || it.1 >= timestamp_ms);
         self.notice(cause, timestamp_ms);
@@ -185,7 +185,9 @@ impl Columns {
         change(&mut self.history);
         let after = self.history.mappings();
         let is_same = |old: &Mapping, new: &Mapping| {
-            (&old.members, &old.feeds, &old.doubts) == (&new.members, &new.feeds, &new.doubts)
+            old.signature == new.signature
+                && (&old.members, &old.feeds, &old.doubts)
+                    == (&new.members, &new.feeds, &new.doubts)
         };
         let keeps_rows = before.iter().zip(&after).all(|(before, after)| {
             let mut after = after.iter();

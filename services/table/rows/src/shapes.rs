@@ -45,6 +45,8 @@ pub(crate) fn widened(ours: &Shape, theirs: &Shape, is_newer: bool) -> Shape {
                 (Int | Long, Float | Double) | (Float, Int | Long) => Double,
                 // Some engines filter old files wrongly after a promotion in place.
                 (Int, Long) | (Float, Double) => *theirs,
+                // Protobuf's `uint64` is such a decimal.
+                (Int | Long, Decimal(19.., 0)) => *theirs,
                 (Decimal(digits, scale), Decimal(other_digits, other_scale)) => {
                     let whole = (digits - scale).max(other_digits - other_scale);
                     let scale = scale.max(other_scale);

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use ottla_client::error::Error;
-use ottla_rows::{Effect, Input, Order, Scanner};
+use ottla_rows::{Cause, Effect, Input, Order, Scanner};
 use ottla_state::topic::{Pages, ResolvedCut};
 use ottla_state::{Brokers, Offsets};
 use siphasher::sip128::SipHasher13;
@@ -221,6 +221,8 @@ impl Keys {
         let exists = |it: &Order| it.offset >= cut.bases()[it.partition as usize].start;
         let mut is_scattered = false;
         let mut without_row = None;
+        let mut early_insert = None;
+        let truncate = scanner.columns().history.truncate();
         let mut removed = vec![Vec::new(); self.deleted.len()];
         let mut remove = |it: &Order| removed[it.partition as usize].push(it.offset);
         for same in updates.chunk_by_mut(|a, b| a.hash == b.hash) {
@@ -229,6 +231,8 @@ impl Keys {
             if self.has_events {
                 self.state
                     .note_premature(same.iter().map(|it| it.order).chain(earlier), uncommitted);
+                early_insert =
+                    early_insert.max(self.state.insert_before_delete(earlier, same, truncate));
                 let is_new = |it: &Order| records::has(uncommitted, it.partition, it.offset);
                 if earlier.is_none() && same.iter().all(|it| it.needs_row && is_new(&it.order)) {
                     without_row = Some(same[0].order.timestamp_ms);
@@ -257,6 +261,9 @@ impl Keys {
         }
         let history = &mut scanner.columns().history;
         history.has_scattered_keys |= is_scattered;
+        if let Some(time_ms) = early_insert {
+            history.notice_again(Cause::InsertBeforeDelete, time_ms);
+        }
         without_row
             .into_iter()
             .for_each(|it| history.notice_change_without_row(it));
@@ -277,6 +284,37 @@ impl Keys {
 }
 
 impl KeyState {
+    /// Returns the timestamp of an insert for a key that still has a row, if a delete follows in
+    /// the same transaction. That delete is for the old row. `same` are the new events of one key.
+    fn insert_before_delete(
+        &self,
+        earlier: Option<Order>,
+        same: &[Update],
+        truncate: Option<Order>,
+    ) -> Option<i64> {
+        let is_value = |it: &Order| records::has(&self.values, it.partition, it.offset);
+        let predecessors = [earlier]
+            .into_iter()
+            .chain(same.iter().map(|it| Some(it.order)));
+        let found = predecessors.zip(same.windows(2)).filter(|(row, pair)| {
+            let [insert, delete] = [pair[0].order, pair[1].order];
+            let is_replaced = |row: Order| {
+                is_value(&row)
+                    && truncate.is_none_or(|it| row.is_after(&it))
+                    && row.partition == insert.partition
+                    && row.source_position != insert.source_position
+                    && insert.is_after(&row)
+            };
+            !pair[0].needs_row
+                && is_value(&insert)
+                && pair[1].needs_row
+                && !is_value(&delete)
+                && insert.source_ms == delete.source_ms
+                && row.is_some_and(is_replaced)
+        });
+        found.map(|(_, pair)| pair[0].order.timestamp_ms).max()
+    }
+
     /// Takes the events of one key.
     fn note_premature(
         &mut self,

@@ -62,7 +62,7 @@ impl Connector<'_> {
             ("name", json!(self.prefix)),
             ("table", json!(self.table)),
             ("snapshot", json!(self.snapshot)),
-            ("ts_ms", json!(self.position)),
+            ("ts_ms", json!(1)),
             ("lsn", json!(self.position)),
         ];
         let (after, source) = (Self::record("after", row), Self::record("source", &source));
@@ -234,4 +234,51 @@ fn the_placeholder_for_a_map_without_a_schema_is_reported() -> Result<()> {
     )?;
     node.wait_for_fields(json!([{"id": 1, "map": null}]))?;
     node.reports("column map is NULL")
+}
+
+#[test]
+fn an_insert_before_the_delete_of_its_keys_old_row_is_reported() -> Result<()> {
+    let table_of = |operations: [&str; 3]| {
+        let node = Node::start(&[DEBEZIUM])?;
+        let mut connector = Connector::of(&node);
+        for operation in operations {
+            connector.send(operation, &[("id", json!(1))])?;
+        }
+        node.configure(STATE.0, STATE.1).map(|()| node)
+    };
+    let node = table_of(["c", "d", "c"])?;
+    node.has_fields(json!([{"id": 1}]))?;
+    node.has_no_problem()?;
+    table_of(["c", "c", "d"])?.reports("as a DEFERRABLE key allows")
+}
+
+#[test]
+fn a_renamed_value_of_an_enum_and_a_coarser_time_are_reported() -> Result<()> {
+    let node = Node::start(&[STATE, DEBEZIUM])?;
+    let send = |position: i64, allowed: &str, unit: &str| {
+        let row = json!([
+            {"field": "e", "type": "string", "name": "io.debezium.data.Enum",
+                "parameters": {"allowed": allowed}},
+            {"field": "t", "type": "int64", "name": format!("io.debezium.time.{unit}")},
+        ]);
+        let fields = json!([
+            {"field": "after", "type": "struct", "fields": row},
+            {"field": "source", "type": "struct", "fields": [{"field": "lsn", "type": "int64"}]},
+            {"field": "op", "type": "string"},
+        ]);
+        let payload = json!({"op": "c", "after": {"e": "b", "t": 0}, "source": {"lsn": position}});
+        let event = json!({"schema": {"type": "struct", "fields": fields}, "payload": payload});
+        node.put(0, position.to_string(), event.to_string())
+    };
+    send(1, "a,b", "Timestamp")?;
+    node.has_fields(json!([{"e": "b", "t": 0}]))?;
+    send(2, "aa,b", "MicroTimestamp")?;
+    node.reports("column e has another type")?;
+    ensure!(
+        !ottla(node.broker.bootstrap(), "table describe t")?
+            .all()
+            .contains("column t")
+    );
+    send(3, "aa,b", "Timestamp")?;
+    node.reports("column t has another type")
 }

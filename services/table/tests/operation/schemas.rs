@@ -459,3 +459,45 @@ fn a_key_whose_schema_id_is_in_a_header_has_the_row_of_the_same_key_with_a_prefi
     client::produce(node.broker.bootstrap(), "t", 0, &[record], &[])?;
     node.has("new").map(drop)
 }
+
+#[test]
+fn a_default_does_not_replace_a_property_that_the_records_own_schema_lacks() -> Result<()> {
+    let node = Node::start(&[STATE])?;
+    let register = |properties: Value| {
+        let schema = json!({"type": "object", "properties": properties});
+        node.register("t-value", Format::Json, &schema.to_string())
+    };
+    let number = json!({"type": "integer", "default": 7});
+    let old = register(json!({"a": number}))?;
+    node.put(0, "1", old.of(json!({"a": 1, "b": 5})))?;
+    node.put(0, "2", old.of(json!({"a": 2})))?;
+    node.put(
+        0,
+        "3",
+        register(json!({"a": number, "b": number}))?.of(json!({"a": 3, "b": 6})),
+    )?;
+    node.wait_for_fields(json!([{"a": 1, "b": null}, {"a": 2, "b": 7}, {"a": 3, "b": 6}]))?;
+    node.reports("column b is NULL where a record has it")
+}
+
+#[test]
+fn an_unsigned_number_that_gets_wider_stays_one_column() -> Result<()> {
+    let node = Node::start(&[STATE])?;
+    for of in ["uint32", "uint64"] {
+        let text = format!("syntax = \"proto3\"; message A {{ {of} u = 1; }}");
+        node.put(
+            0,
+            of,
+            node.register("t-value", Format::Protobuf, &text)?
+                .of(json!({"u": 5})),
+        )?;
+    }
+    eventually(|| {
+        let (names, rows) = reader::fields(&node.tables())?;
+        ensure!(
+            names == ["u"] && rows.len() == 2 && rows[0] == rows[1],
+            "{rows:?}"
+        );
+        Ok(())
+    })
+}

@@ -253,6 +253,13 @@ impl Mapper<'_> {
         for (member, feed) in mapping.members.iter().zip(&mapping.feeds) {
             let cell = match feed {
                 Feed::Field(index) => Some(values.member(row, *index)),
+                Feed::Constant(_) if values.has_undeclared(&member.name) => {
+                    self.doubts.push((
+                        Doubt::new(&member.name, Cause::Undeclared),
+                        input.timestamp_ms,
+                    ));
+                    Some(Cell::Null)
+                }
                 Feed::Constant(datum) => datum.put(&member.shape, values),
                 Feed::Cast(index) => {
                     let datum =

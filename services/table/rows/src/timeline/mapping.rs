@@ -32,6 +32,8 @@ pub(crate) enum Feed {
 
 #[derive(Default, PartialEq)]
 pub(crate) struct Mapping {
+    /// The signature of the version. A later version may have the same members and feeds.
+    pub(crate) signature: u64,
     pub(crate) members: Vec<Member>,
     pub(crate) feeds: Vec<Feed>,
     /// Each doubt with the timestamp of its migration.
@@ -155,6 +157,7 @@ impl Timeline {
         let newest = self.versions.len() - 1;
         let time_of = |at: usize| self.versions[at].first.timestamp_ms;
         let mut mapping = Mapping {
+            signature: version.signature,
             lineages: vec![0; version.fields.len()],
             ..Mapping::default()
         };
@@ -270,9 +273,16 @@ fn cause_of(older: &Version, field: &Member, index: usize, step: &Step) -> Optio
     twin.map(|it| Cause::MaybeReplaced(name_of(it)))
 }
 
-/// Whether the logical type is the same, or only has more digits of a second.
+/// Whether the logical type is the same, or only has more digits of a second or more values.
 fn keeps_meaning(before: &Member, after: &Member) -> bool {
     let [before, after] = [before, after].map(|it| it.logical.as_deref().unwrap_or_default());
+    if let Some((old, new)) = before.split_once('=').zip(after.split_once('=')) {
+        return old.0 == new.0
+            && old
+                .1
+                .split(',')
+                .all(|value| new.1.split(',').any(|it| it == value));
+    }
     let finer = |name: &str| before.strip_prefix("io.debezium.time.") == Some(name);
     before == after
         || after
