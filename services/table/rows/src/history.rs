@@ -185,7 +185,7 @@ impl Columns {
         change(&mut self.history);
         let after = self.history.mappings();
         let is_same = |old: &Mapping, new: &Mapping| {
-            old.signature == new.signature
+            (old.signature, old.until) == (new.signature, new.until)
                 && (&old.members, &old.feeds, &old.doubts)
                     == (&new.members, &new.feeds, &new.doubts)
         };

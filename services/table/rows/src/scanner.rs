@@ -97,6 +97,12 @@ impl<'a> Scanner<'a> {
         std::mem::take(&mut self.mapper.versions.migrations) > 0
     }
 
+    /// Whether a late event has changed the order of the versions. The records of earlier scans
+    /// may then show that a schema has returned.
+    pub fn has_late_version(&self) -> bool {
+        self.mapper.versions.has_late_version
+    }
+
     /// Returns `None` for a record that concerns no key.
     pub fn scan(&mut self, input: &Input<'_>) -> Result<Option<Change<'_>>, Error> {
         self.event = None;

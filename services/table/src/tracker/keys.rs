@@ -87,6 +87,7 @@ impl Keys {
         uncommitted: &[Offsets],
     ) -> Result<KeyState, Failure> {
         self.state.premature.clear();
+        let has_read_before = self.revision.is_some();
         self.state
             .values
             .resize_with(records.len(), Offsets::default);
@@ -127,6 +128,7 @@ impl Keys {
         let key_schemas = scanner.columns().history.key_schema_count();
         if self.unknown_with.is_some_and(|count| count != key_schemas)
             || revision != scanner.columns().history.key_revision
+            || has_read_before && scanner.has_late_version()
         {
             return Err(Failure::Outdated);
         }

@@ -116,8 +116,10 @@ fn a_state_table_equals_its_database_through_migrations() -> Result<()> {
 
 #[test]
 fn partitions_that_are_routed_to_one_topic_follow_each_others_migrations() -> Result<()> {
-    // In seed 5, a placeholder overtakes its value in another partition.
-    (3..quick_or_long(6, 100)).try_for_each(|seed| run(Style::Partitioned, seed))
+    // In seed 5, a placeholder overtakes its value. In seed 48, a late event splits a version.
+    [48].into_iter()
+        .chain(3..quick_or_long(6, 100))
+        .try_for_each(|seed| run(Style::Partitioned, seed))
 }
 
 #[test]

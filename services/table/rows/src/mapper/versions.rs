@@ -31,6 +31,8 @@ pub(crate) struct Versions {
     last_inferred: Option<Arc<Version>>,
     /// The number of changes after which earlier events may belong to another version.
     pub(crate) migrations: usize,
+    /// A version was added before another one, because its event arrived late.
+    pub(crate) has_late_version: bool,
     /// No version is added.
     pub(crate) is_closed: bool,
 }
@@ -187,6 +189,9 @@ impl Mapper<'_> {
                 .push((Doubt::of_rows(Cause::TooManyVersions), order.timestamp_ms));
             return None;
         }
+        versions.has_late_version |= timelines
+            .get(at)
+            .is_some_and(|it| it.is_stream && index < it.versions.len());
         versions.mappings = self.columns.revise(|history| {
             if at == history.timelines.len() {
                 let source = versions.source.clone();
