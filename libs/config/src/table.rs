@@ -37,7 +37,7 @@ pub struct TopicTable {
     pub commit_interval: Duration,
     pub snapshot_retention: Duration,
     pub confirmed_ms: Option<i64>,
-    pub continues: Option<TopicId>,
+    pub continues: Vec<TopicId>,
     pub delete_lag_ms: i64,
     pub partition_by: String,
     pub rebuild: String,
@@ -62,8 +62,8 @@ pub(crate) fn renames(text: &str) -> Result<Vec<(String, String)>, GrammarError>
 }
 
 /// Parses the value of `ottla.table.continues`.
-pub(crate) fn continued(text: &str) -> Result<Option<TopicId>, GrammarError> {
-    let id = (!text.is_empty()).then(|| text.parse().map(TopicId));
-    id.transpose()
-        .map_err(|_| GrammarError("a topic id as a UUID with hyphens"))
+pub(crate) fn continued(text: &str) -> Result<Vec<TopicId>, GrammarError> {
+    let ids = text.split(',').map(str::trim).filter(|it| !it.is_empty());
+    Result::from_iter(ids.map(|it| it.parse().map(TopicId)))
+        .map_err(|_| GrammarError("topic ids as UUIDs with hyphens, separated by commas"))
 }

@@ -180,10 +180,11 @@ impl Host for BrokerHost {
     fn schemas(&self, topic: &str) -> Box<dyn Schemas> {
         let original = self.local.get().and_then(|broker| {
             let image = broker.metadata.image();
-            let id = topic_config(&broker.config, &image, &topic.into())
+            let ids = topic_config(&broker.config, &image, &topic.into())
                 .table
-                .continues?;
-            Some(Arc::clone(&image.topics.by_id(id)?.name))
+                .continues;
+            let topic = ids.iter().find_map(|id| image.topics.by_id(*id))?;
+            Some(Arc::clone(&topic.name))
         });
         (self.schemas)(topic, original)
     }

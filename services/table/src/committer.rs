@@ -226,14 +226,18 @@ impl Committer {
         &self,
         wanted: &Definition,
     ) -> Outcome<Option<(TableStore, Table, i64)>> {
-        let id = self.settings.as_ref().and_then(|it| it.continues);
-        let Some(id) = id.filter(|_| self.head.is_none()) else {
+        let Some(settings) = self.settings.as_ref().filter(|_| self.head.is_none()) else {
             return Ok(None);
         };
-        let store = self.store.tables.of(&self.topic, id);
-        let Some(head) = store.head()?.filter(|it| it.backlog() == 0) else {
+        let newest = settings.continues.iter().find_map(|id| {
+            let store = self.store.tables.of(&self.topic, *id);
+            let complete = store.head().map(|head| head.filter(|it| it.backlog() == 0));
+            complete.transpose().map(|head| (store, head))
+        });
+        let Some((store, head)) = newest else {
             return Ok(None);
         };
+        let head = head?;
         let properties = Properties::of(&head.metadata)?;
         if properties.definition != *wanted || properties.lost.is_some() {
             return Ok(None);

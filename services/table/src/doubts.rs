@@ -30,11 +30,22 @@ impl Doubts {
             .filter(move |it| Some(it.time_ms) > confirmed_ms)
     }
 
+    /// Returns the doubts that stay with the value in a record's row, with their timestamps.
+    pub(crate) fn of_value(&self, column: &str, partition: i32, offset: i64) -> Vec<(Cause, i64)> {
+        let own = self.0.iter().filter(|it| {
+            let mut ranges = it.ranges.get(&partition).into_iter().flatten();
+            *it.doubt.column == *column
+                && it.doubt.cause.stays_with_value()
+                && ranges.any(|range| range.contains(&offset))
+        });
+        own.map(|it| (it.doubt.cause.clone(), it.time_ms)).collect()
+    }
+
     pub(crate) fn note(&mut self, doubt: Doubt, rows: &Doubted) {
         // The other doubts concern all rows up to some offset.
         let is_of_cells = matches!(
             doubt.cause,
-            Cause::Unfit | Cause::Unavailable | Cause::Undeclared
+            Cause::Unfit | Cause::Unavailable | Cause::Undeclared | Cause::MaybeUnchanged
         );
         let at = self
             .0
@@ -101,7 +112,11 @@ impl Doubts {
     pub(crate) fn follow(&mut self, history: &History, live: &[Offsets], unsent: &[Offsets]) {
         self.0.retain(|it| !it.doubt.follows_from_history());
         for (cause, time_ms) in history.lasting_doubts() {
-            if let Cause::NoKey | Cause::NoPrimaryKey | Cause::InsertBeforeDelete = cause {
+            if let Cause::NoKey
+            | Cause::NoPrimaryKey
+            | Cause::InsertBeforeDelete
+            | Cause::ChangeWithoutRow = cause
+            {
                 let offsets = BTreeMap::new();
                 self.note(Doubt::of_rows(cause), &Doubted { time_ms, offsets });
             } else {

@@ -138,6 +138,17 @@ impl Position {
         self.0.iter().map(|one| one.end).collect()
     }
 
+    /// Returns those of the records whose offsets this position has not passed.
+    pub(crate) fn unread(&self, records: &[Offsets]) -> Vec<Offsets> {
+        let mut unread = records.to_vec();
+        for (records, one) in unread.iter_mut().zip(&self.0) {
+            let undecided = &*records & &one.undecided;
+            *records = std::mem::take(records).from(one.end);
+            *records |= &undecided;
+        }
+        unread
+    }
+
     /// Marks the offsets from the first of these records on as unread, for the next step.
     pub(crate) fn postpone(&mut self, records: &[Offsets]) {
         for (one, records) in self.0.iter_mut().zip(records) {

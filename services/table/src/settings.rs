@@ -15,8 +15,8 @@ pub struct Settings {
     pub delete_lag_ms: i64,
     pub rebuild: String,
     pub confirmed_ms: Option<i64>,
-    /// The topic that this one was restored from.
-    pub continues: Option<TopicId>,
+    /// The topics that this one comes from through restores, newest first.
+    pub continues: Vec<TopicId>,
 }
 
 /// The properties of feature level 2.

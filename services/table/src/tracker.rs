@@ -39,6 +39,10 @@ pub(crate) struct KeyState {
     /// The records whose placeholders were filled before an earlier event of their key arrived in
     /// another partition.
     pub(crate) premature: Records,
+    /// The inserts for keys that still had a row. A later commit may bring that row's delete.
+    second_inserts: Records,
+    /// The timestamp of a new update or delete whose key has no earlier event in the log.
+    pub(crate) without_row_ms: Option<i64>,
 }
 
 impl Tracker {
@@ -74,8 +78,9 @@ impl Tracker {
         while !self.is_disabled || scanner.decodes_keys() {
             let why = match self.follow(source.brokers, cut, &mut scanner, options, uncommitted) {
                 Ok(state) => {
-                    self.is_ahead =
-                        scanner.columns().history != columns.history || !state.premature.is_empty();
+                    self.is_ahead = scanner.columns().history != columns.history
+                        || !state.premature.is_empty()
+                        || state.without_row_ms.is_some();
                     *columns = std::mem::take(scanner.columns());
                     return Ok(state);
                 }

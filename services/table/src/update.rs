@@ -6,7 +6,7 @@ mod unchanged;
 
 use ottla_client::error::{Error, Outcome};
 use ottla_platform::wall_ms;
-use ottla_rows::{Cause, Columns, Rules};
+use ottla_rows::{Cause, Columns, History, Rules};
 use ottla_state::Offsets;
 use ottla_state::topic::{Pages, ResolvedCut};
 
@@ -81,10 +81,13 @@ impl<'a> Update<'a> {
                 tracker.restart();
             }
             let options = table.properties.definition.options();
+            // After a restore, the step also has records that the table has read before.
+            let unread = table.properties.position.unread(&update.step.records);
             let columns = &mut table.properties.columns;
-            update.state = tracker.state(source, cut, columns, options, &update.step.records)?;
+            update.state = tracker.state(source, cut, columns, options, &unread)?;
             update.is_full |= !update.state.premature.is_empty();
             update.keep_deleted(table, was_basic);
+            update.note_change_without_row(&mut table.properties.columns.history);
         }
         Ok(update)
     }
@@ -164,6 +167,21 @@ impl<'a> Update<'a> {
         if has_missed || is_scattered && is_compacted && !knows_deletes {
             let doubts = &mut table.properties.upkeep.doubts;
             doubts.note_rows(Cause::DeletesMayBeLost, self.now_ms, values);
+        }
+    }
+
+    /// Reports an update or a delete of an unknown key, unless the key's insert may have been
+    /// removed from the log, or may follow in another partition.
+    fn note_change_without_row(&self, history: &mut History) {
+        let step = &self.step;
+        let is_compacted = step.answers.iter().any(|it| it.bounds.compacted_to > 0);
+        let has_followed = !self.is_first && step.missing.is_empty() && step.truncated.is_empty();
+        if let Some(time_ms) = self.state.without_row_ms
+            && (has_followed || !is_compacted)
+            && self.cut.bases().iter().all(|it| it.start == 0)
+            && !history.has_scattered_keys
+        {
+            history.notice(Cause::ChangeWithoutRow, time_ms);
         }
     }
 

@@ -66,6 +66,15 @@ impl Node {
         Ok(Node { broker, ..self })
     }
 
+    /// Backs the topic up, deletes it, and restores it.
+    fn restore(&self) -> Result<()> {
+        let vault = self.folder.path().join("vault");
+        self.run(&format!("backup create {}", vault.display()))?;
+        self.run("topic delete t --yes")?;
+        self.run(&format!("backup restore {} --topics t", vault.display()))
+            .map(drop)
+    }
+
     /// Waits until the table's rows have these values, with `-` for a tombstone.
     fn wait_for_rows(&self, values: &str) -> Result<()> {
         eventually(|| {

@@ -315,8 +315,8 @@ pub const TOPIC_KEYS: &[Key] = &[
     text(
         "ottla.table.continues",
         "",
-        "Set by a restore: the id of the earlier topic of this name, with whose rows a new table \
-         begins.",
+        "Set by a restore: the ids of the topics that this one comes from, newest first. A new \
+         table begins with the rows of the first one that has a table.",
     )
     .grammar(|text| continued(text).map(drop))
     .sets_topic(|t, v| t.table.continues = continued(v.text()).unwrap_or_default()),

@@ -342,11 +342,18 @@ fn configs(topic: &SourceTopic, target: &Target) -> Configs {
 /// old one. An earlier release does not know the key.
 fn continue_table(topic: &mut TopicPlan, target: &Target) {
     const KEY: &str = "ottla.table.continues";
-    topic.configs.remove(KEY);
-    if topic.configs.contains_key("ottla.table") && target.defaults.contains_key(KEY) {
-        topic
-            .configs
-            .insert(KEY.to_owned(), topic.source.id.0.to_string());
+    const IDS_MAX: usize = 16;
+    // A table that was turned off by resetting `ottla.table` may have left only its other keys.
+    let had_table = topic.configs.keys().any(|it| it.starts_with("ottla.table"));
+    // The source may itself be a restored topic whose table has had no commit.
+    let earlier = topic.configs.remove(KEY).unwrap_or_default();
+    if had_table && target.defaults.contains_key(KEY) {
+        let source = topic.source.id.0.to_string();
+        let ids = [source.as_str()]
+            .into_iter()
+            .chain(earlier.split_terminator(','));
+        let ids = Vec::from_iter(ids.take(IDS_MAX));
+        topic.configs.insert(KEY.to_owned(), ids.join(","));
     }
 }
 

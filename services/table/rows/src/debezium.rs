@@ -27,6 +27,7 @@ pub(crate) struct Event<'s> {
     pub(crate) letter: Cell,
     /// The row after the change, or the row before a delete.
     pub(crate) image: Typed<'s>,
+    has_old_row: bool,
     source: Typed<'s>,
 }
 
@@ -54,11 +55,14 @@ impl<'s> Event<'s> {
             b"t" => Operation::Truncate,
             _ => Operation::Other,
         };
-        let before = part("before").filter(|_| operation == Operation::Delete);
+        let before = part("before");
         Some(Event {
             operation,
             letter,
-            image: before.unwrap_or(after),
+            image: before
+                .filter(|_| operation == Operation::Delete)
+                .unwrap_or(after),
+            has_old_row: before.is_some_and(|it| it.1 != Cell::Null),
             source: part("source")?,
         })
     }
@@ -111,6 +115,11 @@ impl<'s> Event<'s> {
         self.text("connector", values) == Some("postgresql")
     }
 
+    /// Whether this is an update of a PostgreSQL table without `REPLICA IDENTITY FULL`.
+    pub(crate) fn omits_unchanged(&self, values: &Values) -> bool {
+        self.operation == Operation::Update && !self.has_old_row && self.is_from_postgres(values)
+    }
+
     /// Returns the table's full name in its database server.
     pub(crate) fn full_table_name(&self, values: &Values) -> String {
         ["db", "schema", "table"]
@@ -144,6 +153,13 @@ pub(crate) fn is_placeholder(cell: Cell, values: &Values) -> bool {
         Cell::Items(_) => is_array_placeholder(cell, values),
         _ => false,
     }
+}
+
+/// Whether Debezium sends null instead of a placeholder for a large value of this type.
+pub(crate) fn lacks_placeholder(shape: &Shape) -> bool {
+    use Primitive::{Binary, Int, Json, Long, String, Uuid};
+    matches!(shape, Shape::List(item)
+        if !matches!(**item, Shape::Primitive(Binary | Int | Json | Long | String | Uuid)))
 }
 
 fn is_array_placeholder(cell: Cell, values: &Values) -> bool {

@@ -20,7 +20,7 @@ pub enum Cause {
     ComputedDefault,
     /// The column appeared when this one disappeared.
     MaybeRenamed(Arc<str>),
-    /// This column of the same type, which followed it, has disappeared.
+    /// This column of the same type followed it and has disappeared, or had its position.
     MaybeReplaced(Arc<str>),
     Moved,
     Returned,
@@ -43,6 +43,19 @@ pub enum Cause {
     ParentInSnapshot,
     Undeclared,
     InsertBeforeDelete,
+    ChangeWithoutRow,
+    HintTooLate,
+    MaybeUnchanged,
+}
+
+impl Cause {
+    /// Whether the doubt stays with a large value through updates that do not send it again.
+    pub fn stays_with_value(&self) -> bool {
+        matches!(
+            self,
+            Cause::MaybeReplaced(_) | Cause::Moved | Cause::TypeChanged | Cause::HintTooLate
+        )
+    }
 }
 
 /// The rows with one doubt.
@@ -69,7 +82,12 @@ impl Doubt {
     pub fn is_assumption(&self) -> bool {
         matches!(
             self.cause,
-            Cause::Added | Cause::MaybeReplaced(_) | Cause::Returned | Cause::NoKey
+            Cause::Added
+                | Cause::MaybeReplaced(_)
+                | Cause::Returned
+                | Cause::MaybeUnchanged
+                | Cause::NoKey
+                | Cause::ChangeWithoutRow
         )
     }
 
@@ -84,6 +102,7 @@ impl Doubt {
                 | Cause::NoPrimaryKey
                 | Cause::NotInSnapshot
                 | Cause::InsertBeforeDelete
+                | Cause::ChangeWithoutRow
                 | Cause::ParentInSnapshot
                 | Cause::SourceRenamed
                 | Cause::TruncateIgnored
@@ -95,8 +114,8 @@ impl Doubt {
         let column = &self.column;
         if let Cause::MaybeRenamed(old) | Cause::MaybeReplaced(old) = &self.cause {
             return format!(
-                "column {column} may be the former column {old}, which has disappeared; if so, \
-                 add {old}:{column} to ottla.table.renames"
+                "column {column} may be the former column {old}; if so, add {old}:{column} to \
+                 ottla.table.renames"
             );
         }
         let remedy = match self.cause {
@@ -104,8 +123,13 @@ impl Doubt {
             Cause::Unfit | Cause::Undeclared => {
                 "read those values from _kafka_unmapped, or change them at the source"
             }
-            Cause::Unavailable => "set REPLICA IDENTITY FULL, and send the rows again",
+            Cause::Unavailable | Cause::MaybeUnchanged => {
+                "set REPLICA IDENTITY FULL, and send the rows again"
+            }
             Cause::SchemaUnknown => "register it for this topic with its id, and rebuild the table",
+            Cause::ChangeWithoutRow => {
+                "if so, use REPLICA IDENTITY DEFAULT or FULL, and take a snapshot into a new topic"
+            }
             Cause::TruncateIgnored => "give each table its own topic",
             Cause::NoKey | Cause::NoPrimaryKey => "ottla.table=log keeps every record",
             Cause::NotInSnapshot => "send tombstones for the keys that the source no longer has",
@@ -133,6 +157,12 @@ impl Doubt {
             Cause::Split => "has its values in two columns since its name or type changed",
             Cause::Unfit => "is NULL where its type cannot hold the value",
             Cause::Unavailable => "is NULL where no event has its large value",
+            Cause::MaybeUnchanged => {
+                "is NULL after an update, which Debezium also sends for an unchanged large array"
+            }
+            Cause::HintTooLate => {
+                "may have large values of another column, whose events were gone before the hint"
+            }
             Cause::SchemaUnknown => {
                 "a schema is unknown, so its rows may miss migrations and changes of their keys"
             }
@@ -162,6 +192,10 @@ impl Doubt {
             Cause::InsertBeforeDelete => {
                 "a key was inserted before its old row was deleted, as a DEFERRABLE key allows, so \
                  the new row is missing"
+            }
+            Cause::ChangeWithoutRow => {
+                "an update or a delete was for a key that had no row, so the snapshot may be \
+                 incomplete, or the events may lack the old key"
             }
             Cause::NoKey => "records without a key have no row",
             Cause::NoPrimaryKey => "the source has no primary key, so its events have no row",

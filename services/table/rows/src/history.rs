@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::kept::KeptSchemas;
 use crate::key_forms::KeyForms;
+use crate::key_types::KeyDefault;
 use crate::timeline::{Mapping, Mode, Timeline};
 use crate::{Cause, Columns, Error, Options, Order, Schemas};
 
@@ -55,6 +56,8 @@ pub struct History {
     pub(crate) key_schema: Option<u64>,
     /// By the name of a key's type: the fields that all its versions have.
     pub(crate) key_fields: BTreeMap<String, Vec<Identity>>,
+    #[serde(default)]
+    pub(crate) key_defaults: Vec<KeyDefault>,
     /// Increases whenever earlier keys get another identity.
     pub key_revision: u32,
     /// A key may have records with different bytes, or in different partitions. Compaction treats
@@ -62,6 +65,9 @@ pub struct History {
     pub has_scattered_keys: bool,
     #[serde(default)]
     pub(crate) key_forms: KeyForms,
+    /// A record has had data that its schema does not declare.
+    #[serde(default)]
+    pub(crate) has_undeclared: bool,
     /// The doubts that one record is enough for, with that record's timestamp.
     #[serde(default)]
     noticed: Vec<(Cause, i64)>,
@@ -80,7 +86,7 @@ impl History {
     }
 
     /// Notes a doubt, unless it is known. One that the user has accepted thus stays accepted.
-    pub(crate) fn notice(&mut self, cause: Cause, timestamp_ms: i64) {
+    pub fn notice(&mut self, cause: Cause, timestamp_ms: i64) {
         if !self.noticed.iter().any(|it| it.0 == cause) {
             self.noticed.push((cause, timestamp_ms.max(0)));
         }
@@ -139,6 +145,10 @@ impl History {
         )
     }
 
+    pub fn renames(&self) -> &[(String, String)] {
+        &self.hints.renames
+    }
+
     pub fn key_schema_count(&self) -> usize {
         self.schemas.key_count()
     }
@@ -188,6 +198,7 @@ impl Columns {
             (old.signature, old.until) == (new.signature, new.until)
                 && (&old.members, &old.feeds, &old.doubts)
                     == (&new.members, &new.feeds, &new.doubts)
+                && (old.unfed == new.unfed || !self.history.has_undeclared)
         };
         let keeps_rows = before.iter().zip(&after).all(|(before, after)| {
             let mut after = after.iter();

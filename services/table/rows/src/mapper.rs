@@ -24,7 +24,14 @@ use versions::Versions;
 
 /// Returns the value for a placeholder, from its record's partition and offset and its field's
 /// index.
-pub type Unchanged<'a> = &'a dyn Fn(i32, i64, usize) -> Result<Option<Datum>, Error>;
+pub type Unchanged<'a> = &'a dyn Fn(i32, i64, usize) -> Result<Option<EarlierValue>, Error>;
+
+#[derive(serde::Serialize, serde::Deserialize)]
+pub struct EarlierValue {
+    pub datum: Datum,
+    /// What the migrations since the value was sent leave open about it, with their timestamps.
+    pub doubts: Vec<(Cause, i64)>,
+}
 
 /// The cache of plans is emptied when it has this many entries.
 const MAX_PLANS: usize = 256;
@@ -241,7 +248,7 @@ impl<'a> Mapper<'a> {
         let mut prefix = "/value/";
         // Flattened events have placeholders too, but no earlier values are looked up for them.
         if let Some(image) = image.filter(|_| self.follows_changes()) {
-            self.fill_unchanged(input, image, mapping)?;
+            self.fill_unchanged(input, image, event.as_ref(), mapping)?;
         }
         if event.is_some() {
             prefix = if is_delete {

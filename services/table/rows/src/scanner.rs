@@ -10,10 +10,9 @@ use twox_hash::XxHash3_64;
 use crate::debezium::{Operation, Typed, is_placeholder};
 use crate::decode::Decoded;
 use crate::history::{History, Mappings};
+use crate::key_types::{first_identity, may_be_renamed, omit_added_defaults};
 use crate::mapper::{Content, Mapper, Place};
 use crate::{Cause, Columns, Error, Input, Options, Order, Rules, Schemas};
-
-const MAX_KEY_TYPES: usize = 256;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
@@ -218,6 +217,28 @@ impl<'a> Scanner<'a> {
         Ok(())
     }
 
+    /// Returns what later migrations leave open about a value of the event that was scanned last.
+    pub fn doubts_of_field(&self, index: usize) -> Vec<(Cause, i64)> {
+        let (doubts, name) = match &self.event {
+            Some((_, Some((timeline, version)), _)) => {
+                let mapping = &self.mapper.versions.mappings[*timeline][*version];
+                (&mapping.doubts, mapping.name_of(index))
+            }
+            Some((value, None, _)) => {
+                let field = self
+                    .mapper
+                    .event(value)
+                    .map(|it| &fields_of(it.image.0)[index]);
+                (&self.mapper.doubts, field.map(|it| &it.name[..]))
+            }
+            None => return Vec::new(),
+        };
+        let own = doubts
+            .iter()
+            .filter(|it| Some(&*it.0.column) == name && it.0.cause.stays_with_value());
+        own.map(|it| (it.0.cause.clone(), it.1)).collect()
+    }
+
     /// Sets the identity, and returns the key if it has a schema.
     fn identify(&mut self, input: &Input<'_>) -> Result<Content, Error> {
         let Scanner {
@@ -267,7 +288,11 @@ impl<'a> Scanner<'a> {
             if may_be_renamed(name, fields_of(&shape), history) {
                 history.notice(Cause::KeyRenamed, input.timestamp_ms);
             }
-            omit_added_defaults(name, (&shape, cell), history, &mut mapper.values);
+            let rank = match mapper.decoder.key_id() {
+                Some(SchemaId::Number(_)) => schema,
+                _ => u64::MAX,
+            };
+            omit_added_defaults(name, rank, (&shape, cell), history, &mut mapper.values);
         }
         put_value((&shape, cell), is_named, &mapper.values, identity);
         let unmapped = mapper.values.put_unmapped();
@@ -289,55 +314,6 @@ pub(crate) fn fields_of(shape: &Shape) -> &[Member] {
     match shape {
         Shape::Struct(members) => members,
         _ => &[],
-    }
-}
-
-fn first_identity(member: &Member) -> &Identity {
-    match &member.identity {
-        number @ Identity::Number(..) => number,
-        name => member.aliases.first().unwrap_or(name),
-    }
-}
-
-/// Whether a key has the fields of another type, or a new field in place of one that its type had.
-fn may_be_renamed(name: &str, members: &[Member], history: &History) -> bool {
-    let own = || members.iter().map(first_identity);
-    let is_same = |pair: (&Identity, &Identity)| match pair {
-        (Identity::Number(_, ours), Identity::Number(_, theirs)) => ours == theirs,
-        (ours, theirs) => ours == theirs,
-    };
-    match history.key_fields.get(name) {
-        Some(shared) => {
-            !shared.iter().all(|field| own().any(|it| it == field))
-                && !own().all(|it| shared.contains(it))
-        }
-        None => (history.key_fields.values())
-            .any(|other| other.len() == members.len() && own().zip(other).all(is_same)),
-    }
-}
-
-/// Sets a key's field to null if it has its default, and another version of the key lacks it.
-fn omit_added_defaults(name: &str, key: Typed<'_>, history: &mut History, values: &mut Values) {
-    let (Shape::Struct(members), Cell::Struct(first)) = key else {
-        return;
-    };
-    let own = || members.iter().map(first_identity);
-    let Some(shared) = history.key_fields.get_mut(name) else {
-        if history.key_fields.len() < MAX_KEY_TYPES {
-            history
-                .key_fields
-                .insert(name.to_owned(), own().cloned().collect());
-        }
-        return;
-    };
-    let lacking = shared.extract_if(.., |field| !own().any(|it| it == field));
-    history.key_revision += lacking.count() as u32;
-    for (slot, member) in (first..).zip(members) {
-        if !shared.contains(first_identity(member))
-            && Datum::of(&member.shape, values.get(slot), values) == member.default
-        {
-            values.set(slot, Cell::Null);
-        }
     }
 }
 

@@ -4,6 +4,7 @@
 //! that was. The same schema may return, as it does when a column is dropped and added again.
 //! Elsewhere old and new producers run side by side, so the ids of the schemas give the order.
 
+mod causes;
 mod mapping;
 mod siblings;
 
@@ -80,6 +81,12 @@ impl Version {
         self.key == key && self.fields.iter().map(|it| &it.name).eq(fields)
     }
 
+    /// Whether each position of the older version has kept its type.
+    fn has_types_of(&self, older: &Version) -> bool {
+        let mut pairs = self.fields.iter().zip(&older.fields);
+        self.fields.len() >= older.fields.len() && pairs.all(|(new, old)| new.shape == old.shape)
+    }
+
     fn index_of(&self, name: &str) -> Option<usize> {
         self.fields.iter().position(|it| it.name == name)
     }
@@ -143,7 +150,12 @@ impl Timeline {
                     pair[1].index_of(old).is_some(),
                 );
                 let is_free = steps[at][indexes.1].is_none();
-                (is_free && objections != (true, true)).then_some((objections, at, indexes))
+                // Both names stay if columns exchange their names.
+                let is_exchange = indexes.0 == indexes.1
+                    && pair[1].has_types_of(&pair[0])
+                    && renames.iter().any(|it| it.0 == *new);
+                (is_free && (objections != (true, true) || is_exchange))
+                    .then_some((objections, at, indexes))
             });
             if let Some((_, at, (old, new))) = fitting.min() {
                 link(&mut steps[at], new, Some(old));

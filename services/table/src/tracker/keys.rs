@@ -87,6 +87,7 @@ impl Keys {
         uncommitted: &[Offsets],
     ) -> Result<KeyState, Failure> {
         self.state.premature.clear();
+        self.state.without_row_ms = None;
         let has_read_before = self.revision.is_some();
         self.state
             .values
@@ -144,7 +145,11 @@ impl Keys {
             self.state.unsent =
                 self.select(|it| snapshot.is_some_and(|first| it.precedes_snapshot(&first)))?;
         }
-        for some in [&mut self.state.partial, &mut self.state.unsent] {
+        for some in [
+            &mut self.state.partial,
+            &mut self.state.unsent,
+            &mut self.state.second_inserts,
+        ] {
             *some = records::common(some, &self.state.values);
         }
         Ok(self.state.clone())
@@ -261,6 +266,9 @@ impl Keys {
         if is_scattered && !self.has_events && !self.uses_append_times {
             return Err(Failure::KeyInTwoPartitions);
         }
+        if !scanner.has_unknown_keys {
+            self.state.without_row_ms = self.state.without_row_ms.max(without_row);
+        }
         let history = &mut scanner.columns().history;
         history.has_scattered_keys |= is_scattered;
         if let Some(time_ms) = early_insert {
@@ -289,7 +297,7 @@ impl KeyState {
     /// Returns the timestamp of an insert for a key that still has a row, if a delete follows in
     /// the same transaction. That delete is for the old row. `same` are the new events of one key.
     fn insert_before_delete(
-        &self,
+        &mut self,
         earlier: Option<Order>,
         same: &[Update],
         truncate: Option<Order>,
@@ -298,23 +306,29 @@ impl KeyState {
         let predecessors = [earlier]
             .into_iter()
             .chain(same.iter().map(|it| Some(it.order)));
-        let found = predecessors.zip(same.windows(2)).filter(|(row, pair)| {
-            let [insert, delete] = [pair[0].order, pair[1].order];
-            let is_replaced = |row: Order| {
-                is_value(&row)
-                    && truncate.is_none_or(|it| row.is_after(&it))
-                    && row.partition == insert.partition
-                    && row.source_position != insert.source_position
-                    && insert.is_after(&row)
+        let mut found = None;
+        for (row, event) in predecessors.zip(same) {
+            let order = event.order;
+            let Some(row) = row.filter(|it| it.partition == order.partition && is_value(it)) else {
+                continue;
             };
-            !pair[0].needs_row
-                && is_value(&insert)
-                && pair[1].needs_row
-                && !is_value(&delete)
-                && insert.source_ms == delete.source_ms
-                && row.is_some_and(is_replaced)
-        });
-        found.map(|(_, pair)| pair[0].order.timestamp_ms).max()
+            if event.needs_row {
+                if !is_value(&order)
+                    && row.source_ms == order.source_ms
+                    && records::has(&self.second_inserts, row.partition, row.offset)
+                {
+                    found = found.max(Some(row.timestamp_ms));
+                }
+            } else if is_value(&order)
+                && truncate.is_none_or(|it| row.is_after(&it))
+                && row.source_position != order.source_position
+                && order.is_after(&row)
+            {
+                records::of_partition(&mut self.second_inserts, order.partition)
+                    .insert(order.offset);
+            }
+        }
+        found
     }
 
     /// Takes the events of one key.

@@ -4,6 +4,7 @@ use ottla_client::error::{Error, Outcome};
 use ottla_rows::{self as rows, Columns, StoredRow};
 use ottla_state::Offsets;
 
+use crate::doubts::Doubts;
 use crate::files::{Data, each_record};
 use crate::records::{self, Records};
 use crate::store::{Part, TableStore, relative};
@@ -11,6 +12,7 @@ use crate::table::Table;
 
 pub(super) struct Earlier {
     pub(super) columns: Columns,
+    pub(super) doubts: Doubts,
     /// The records that a state table had, unless their rows cannot be trusted.
     pub(super) values: Records,
     /// The files of a log table have their records only after [`Earlier::live`].
@@ -34,6 +36,7 @@ impl Earlier {
         let files = both.flat_map(|files| files.data.values().map(|it| (files.part, it.clone())));
         Earlier {
             columns,
+            doubts: table.properties.upkeep.doubts.clone(),
             values: table.values.clone(),
             files: files.collect(),
         }

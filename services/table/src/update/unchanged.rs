@@ -9,7 +9,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 
 use ottla_client::error::Outcome;
-use ottla_rows::{self as rows, Columns, Datum, FieldValue, Input, Order, Scanner};
+use ottla_rows::{self as rows, Cause, Columns, EarlierValue, FieldValue, Input, Order, Scanner};
 use ottla_state::topic::{Pages, ResolvedCut};
 use ottla_state::{Brokers, Offsets};
 use siphasher::sip128::SipHasher13;
@@ -30,6 +30,15 @@ struct Latest {
     order: Order,
     /// The place of the value in the temporary file, or `None` if the value is unknown.
     place: Option<Range<u64>>,
+}
+
+/// A placeholder for which the earlier table has a value in the column `name`.
+struct StoredCell {
+    slot: Slot,
+    order: Order,
+    name: String,
+    /// The doubts from the migrations after its event.
+    doubts: Vec<(Cause, i64)>,
 }
 
 #[derive(Default)]
@@ -69,23 +78,18 @@ fn scan(
     Ok(())
 }
 
-/// Returns the records of the log that cannot have an outdated value. With scattered keys,
-/// compaction may have kept an older event and removed a newer one.
-fn whole_log(
+/// Returns, by partition, the offset below which a placeholder may stand for the value of a removed
+/// event, although an older event remains. Compaction does that only to scattered keys.
+fn unreliable_below(
     cut: &ResolvedCut,
     properties: &Properties,
     brokers: &mut dyn Brokers,
-) -> Outcome<Records> {
-    let all = all_records(cut, brokers)?;
-    let answers = cut.positions(brokers, &cut.offsets().0)?;
-    let is_compacted = answers.iter().any(|it| it.bounds.compacted_to > 0);
-    if !is_compacted || !properties.columns.history.has_scattered_keys {
-        return Ok(all);
+) -> Outcome<Vec<i64>> {
+    if !properties.columns.history.has_scattered_keys {
+        return Ok(vec![0; cut.bases().len()]);
     }
-    let whole = all.into_iter().zip(answers);
-    Ok(whole
-        .map(|(it, answer)| it.from(answer.bounds.compacted_to))
-        .collect())
+    let answers = cut.positions(brokers, &cut.offsets().0)?;
+    Ok(answers.iter().map(|it| it.bounds.compacted_to).collect())
 }
 
 impl Unchanged {
@@ -134,75 +138,129 @@ impl Unchanged {
         let had_rows = &earlier.values;
         let mut donors = conversion.donors.clone().unwrap_or_default();
         if conversion.donors.is_none() || conversion.is_full {
-            records::add(&mut donors, &whole_log(cut, properties, source.brokers)?);
-            records::add(
-                &mut donors,
-                &records::common(had_rows, &all_records(cut, source.brokers)?),
-            );
+            records::add(&mut donors, &all_records(cut, source.brokers)?);
         }
+        let unreliable_below = unreliable_below(cut, properties, source.brokers)?;
         records::add(&mut donors, &wanted);
-        let mut stored = BTreeMap::<(i32, i64), Vec<(Slot, Order, String)>>::new();
+        let mut stored = BTreeMap::<(i32, i64), Vec<StoredCell>>::new();
         scan(
             scanner,
             hasher,
             Pages::of(cut, &donors),
             source.brokers,
             |scanner, hash, order| {
-                scanner.each_field(|_, field, value| {
+                scanner.each_field(|index, field, value| {
                     let slot = (hash, field);
                     match found.is_news(slot, &order).then(value) {
-                        Some(FieldValue::Known(datum)) => found.set(slot, order, Some(&datum))?,
-                        Some(FieldValue::Unknown) => found.set(slot, order, None)?,
-                        Some(FieldValue::Unchanged(Some(name)))
-                            if records::has(had_rows, order.partition, order.offset) =>
-                        {
-                            stored
-                                .entry((order.partition, order.offset))
-                                .or_default()
-                                .push((slot, order, name));
+                        Some(FieldValue::Known(datum)) => {
+                            let doubts = scanner.doubts_of_field(index);
+                            found.set(slot, order, Some(EarlierValue { datum, doubts }))?;
                         }
-                        _ => {}
+                        Some(FieldValue::Unknown) => found.set(slot, order, None)?,
+                        Some(FieldValue::Unchanged(name)) => {
+                            let Order {
+                                partition, offset, ..
+                            } = order;
+                            if offset < unreliable_below[partition as usize] {
+                                found.set(slot, order, None)?;
+                            }
+                            if let Some(name) = name
+                                && records::has(had_rows, partition, offset)
+                            {
+                                let doubts = scanner.doubts_of_field(index);
+                                let of_row = stored.entry((partition, offset)).or_default();
+                                of_row.push(StoredCell {
+                                    slot,
+                                    order,
+                                    name,
+                                    doubts,
+                                });
+                            }
+                        }
+                        None => {}
                     }
                     Ok(())
                 })
             },
         )?;
 
+        found.read_stored(
+            &stored,
+            properties.columns.history.renames(),
+            draft,
+            earlier,
+        )?;
+        Ok(found)
+    }
+
+    fn read_stored(
+        &mut self,
+        stored: &BTreeMap<(i32, i64), Vec<StoredCell>>,
+        renames: &[(String, String)],
+        draft: &Draft,
+        earlier: &Earlier,
+    ) -> Outcome {
         let mut rows = Records::new();
         for (partition, offset) in stored.keys() {
             records::of_partition(&mut rows, *partition).insert(*offset);
         }
+        // With other hints, the placeholder may have been filled from the wrong column.
+        let prefers_events = renames != earlier.columns.history.renames();
         earlier.read(&draft.store, &rows, &Columns::of_errors(), |row| {
-            for (slot, order, name) in &stored[&(row.partition, row.offset)] {
+            for cell in &stored[&(row.partition, row.offset)] {
+                let is_known = self.latest[&cell.slot]
+                    .as_ref()
+                    .is_some_and(|it| it.place.is_some());
                 // After a truncation of the log, the row may be that of another record.
-                let value = row
-                    .field(name)
-                    .filter(|_| row.timestamp_ms() == order.timestamp_ms);
-                if value.is_some() && found.is_news(*slot, order) {
-                    found.set(*slot, *order, value).map_err(unconvertible)?;
+                if row.timestamp_ms() == cell.order.timestamp_ms
+                    && self.is_news(cell.slot, &cell.order)
+                    && !(prefers_events && is_known)
+                    && let Some(datum) = row.field(&cell.name).cloned()
+                {
+                    let mut doubts = earlier
+                        .doubts
+                        .of_value(&cell.name, row.partition, row.offset);
+                    for (cause, _) in &mut doubts {
+                        if let Cause::MaybeReplaced(old) = cause
+                            && renames.iter().any(|it| it.0 == **old)
+                        {
+                            *cause = Cause::HintTooLate;
+                        }
+                    }
+                    doubts.extend_from_slice(&cell.doubts);
+                    let value = EarlierValue { datum, doubts };
+                    self.set(cell.slot, cell.order, Some(value))
+                        .map_err(unconvertible)?;
                 }
             }
             Ok(())
-        })?;
-        Ok(found)
+        })
     }
 
     fn is_news(&self, slot: Slot, order: &Order) -> bool {
         let latest = self.latest.get(&slot);
-        latest.is_some_and(|it| it.as_ref().is_none_or(|it| order.replaces(&it.order)))
+        latest.is_some_and(|it| {
+            it.as_ref()
+                .is_none_or(|it| *order == it.order || order.replaces(&it.order))
+        })
     }
 
     /// A placeholder never stands for null, so an event with null is not the one that it refers to.
-    fn set(&mut self, slot: Slot, order: Order, value: Option<&Datum>) -> Result<(), rows::Error> {
+    fn set(
+        &mut self,
+        slot: Slot,
+        order: Order,
+        value: Option<EarlierValue>,
+    ) -> Result<(), rows::Error> {
         let mut place = None;
-        if let Some(value) = value.filter(|it| !it.is_null()) {
+        if let Some(value) = value.filter(|it| !it.datum.is_null()) {
             let file = match &self.file {
                 Some(file) => file,
                 None => self
                     .file
                     .insert(tempfile::tempfile_in(&self.folder).map_err(failed)?),
             };
-            let bytes = serde_json::to_vec(value).map_err(failed)?;
+            let bytes = serde_json::to_vec(&value).map_err(failed)?;
             file.write_all_at(&bytes, self.file_bytes).map_err(failed)?;
             place = Some(self.file_bytes..self.file_bytes + bytes.len() as u64);
             self.file_bytes += bytes.len() as u64;
@@ -216,7 +274,7 @@ impl Unchanged {
         partition: i32,
         offset: i64,
         field: usize,
-    ) -> Result<Option<Datum>, rows::Error> {
+    ) -> Result<Option<EarlierValue>, rows::Error> {
         let slot = self.slots.get(&(partition, offset, field));
         let place = slot.and_then(|slot| self.latest[slot].as_ref()?.place.as_ref());
         let Some((place, file)) = place.zip(self.file.as_ref()) else {

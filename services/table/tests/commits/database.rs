@@ -1,10 +1,11 @@
 //! A model of a database table, whose changes become events as Debezium's `JsonConverter` writes
-//! them. Its column `big` is not sent with updates that leave it unchanged.
+//! them. Its strings are large, so an update sends only those that it changes.
 
 use std::collections::BTreeMap;
 
 use ottla_compat_tests::rust_client::{Record, value_record};
 use rand::rngs::StdRng;
+use rand::seq::SliceRandom as _;
 use rand::{Rng, SeedableRng};
 use serde_json::{Map, Value, json};
 
@@ -21,8 +22,11 @@ pub(super) enum Style {
 
 pub(super) struct Database {
     pub(super) style: Style,
+    /// A compacted topic refuses TRUNCATE events, which have no key.
+    pub(super) is_compacted: bool,
+    pub(super) connector: &'static str,
     pub(super) random: StdRng,
-    /// Connect's schemas of the columns. The key is first, and the large value second.
+    /// Connect's schemas of the columns. The key is first.
     pub(super) columns: Vec<Value>,
     pub(super) rows: BTreeMap<i32, Map<String, Value>>,
     pub(super) renames: Vec<(String, String)>,
@@ -42,6 +46,8 @@ impl Database {
         let columns = [("id", "int32"), ("big", "string"), ("a", "int32")];
         Database {
             style: Style::OneTable,
+            is_compacted: false,
+            connector: "mysql",
             random: StdRng::seed_from_u64(seed),
             columns: columns
                 .map(|(name, of)| json!({"field": name, "type": of}))
@@ -57,7 +63,12 @@ impl Database {
     fn send(&mut self, operation: &str, id: Option<i32>, after: &Value) {
         self.position += 1;
         let row = |name| json!({"field": name, "type": "struct", "fields": self.columns});
-        let parts = [("ts_ms", "int64"), ("lsn", "int64"), ("table", "string")];
+        let parts = [
+            ("ts_ms", "int64"),
+            ("lsn", "int64"),
+            ("table", "string"),
+            ("connector", "string"),
+        ];
         let parts = parts.map(|(name, of)| json!({"field": name, "type": of}));
         let source = json!({"field": "source", "type": "struct", "fields": parts});
         let fields = [
@@ -69,7 +80,8 @@ impl Database {
         let table = id
             .filter(|_| self.style == Style::Partitioned)
             .map_or(0, |it| it / 4);
-        let source = json!({"ts_ms": 1, "lsn": self.position, "table": table.to_string()});
+        let source = json!({"ts_ms": 1, "lsn": self.position, "table": table.to_string(),
+            "connector": self.connector});
         // `Value` would sort the columns by their names.
         let cell = |column: &Value| format!("{}:{}", column["field"], after[name_of(column)]);
         let cells = Vec::from_iter(self.columns.iter().map(cell)).join(",");
@@ -116,18 +128,28 @@ impl Database {
         if old.is_some() && self.random.random_ratio(1, 4) {
             return self.send("d", Some(id), &Value::Null);
         }
-        let big = name_of(&self.columns[1]);
         let mut row = Map::from_iter(
             self.columns
                 .iter()
                 .map(|it| (name_of(it), self.random.random::<u16>().into())),
         );
         row["id"] = id.into();
-        row[&big] = format!("large {}", self.position).into();
         let mut after = row.clone();
-        if let Some(old) = old.as_ref().filter(|_| self.random.random_ratio(3, 4)) {
-            row[&big] = old[&big].clone();
-            after[&big] = "__debezium_unavailable_value".into();
+        for big in self
+            .columns
+            .iter()
+            .filter(|it| it["type"] == "string")
+            .map(name_of)
+        {
+            row[&big] = format!("{big} {}", self.position).into();
+            after[&big] = row[&big].clone();
+            if let Some(old) = old
+                .as_ref()
+                .filter(|it| !it[&big].is_null() && self.random.random_ratio(3, 4))
+            {
+                row[&big] = old[&big].clone();
+                after[&big] = "__debezium_unavailable_value".into();
+            }
         }
         self.send(
             if old.is_some() { "u" } else { "c" },
@@ -162,15 +184,10 @@ impl Database {
             }
             4 => {
                 let new = format!("c{}", self.position);
-                self.columns[at]["field"] = new.clone().into();
-                for row in self.rows.values_mut() {
-                    let value = row.remove(&name).unwrap();
-                    row.insert(new.clone(), value);
-                }
-                self.renames.push((name, new));
+                self.rename(&[(name, new)]);
             }
             5 if at > 1 => self.columns[at]["type"] = "int64".into(),
-            6 if self.style != Style::Partitioned => {
+            6 if self.style != Style::Partitioned && !self.is_compacted => {
                 self.rows.clear();
                 self.send("t", None, &Value::Null);
             }
@@ -184,6 +201,58 @@ impl Database {
                 self.columns[0] = json!({"field": "id", "type": of, "default": self.key_version});
             }
         }
+        self.show_migration();
+    }
+
+    /// Renames these columns at once.
+    fn rename(&mut self, pairs: &[(String, String)]) {
+        let renamed = |name: String| {
+            pairs
+                .iter()
+                .find(|it| it.0 == name)
+                .map_or(name, |it| it.1.clone())
+        };
+        for column in &mut self.columns {
+            column["field"] = renamed(name_of(column)).into();
+        }
+        for row in self.rows.values_mut() {
+            *row = std::mem::take(row)
+                .into_iter()
+                .map(|it| (renamed(it.0), it.1))
+                .collect();
+        }
+        self.renames.extend_from_slice(pairs);
+    }
+
+    /// Gives the names of some columns to others: to new ones that are filled first, or in turn.
+    pub(super) fn reuse_names(&mut self) {
+        let mut chosen = self.columns[1..].to_vec();
+        chosen.shuffle(&mut self.random);
+        chosen.truncate(self.random.random_range(1..=3));
+        let names = Vec::from_iter(chosen.iter().map(name_of));
+        if names.len() > 1 && self.random.random() {
+            let mut new = names.clone();
+            if self.random.random() {
+                new[0] = "spare".to_owned();
+            }
+            new.rotate_left(1);
+            self.rename(&Vec::from_iter(names.into_iter().zip(new)));
+            return self.show_migration();
+        }
+        let pairs = Vec::from_iter(names.iter().map(|it| (format!("{it}2"), it.clone())));
+        for (column, (name, _)) in chosen.iter().zip(&pairs) {
+            self.columns
+                .push(json!({"field": name, "type": column["type"]}));
+            for row in self.rows.values_mut() {
+                row.insert(name.clone(), Value::Null);
+            }
+        }
+        (0..12).for_each(|id| self.change_row(id));
+        self.columns.retain(|it| !names.contains(&name_of(it)));
+        for row in self.rows.values_mut() {
+            row.retain(|name, _| !names.contains(name));
+        }
+        self.rename(&pairs);
         self.show_migration();
     }
 

@@ -2,8 +2,9 @@
 //! behind each other, commits fail, and committers take turns.
 
 use anyhow::Context as _;
+use ottla_compat_tests::upgrade::ottla_ok;
 use ottla_table::verify::verify;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::database::{Database, Style, name_of};
 use super::*;
@@ -127,6 +128,116 @@ fn events_without_schemas_follow_migrations() -> Result<()> {
     (0..quick_or_long(3, 100)).try_for_each(|seed| run(Style::WithoutSchemas, seed))
 }
 
+/// Restores the topic from a new backup, and commits the table that continues the old one.
+fn restore(world: &World, settings: &mut Settings) -> Result<Committer> {
+    let folder = tempfile::tempdir()?;
+    let vault = folder.path().display();
+    settings.continues = vec![world.topic_id()?];
+    ottla_ok(&world.bootstrap, &format!("backup create {vault}"))?;
+    ottla_ok(&world.bootstrap, "topic delete t --yes")?;
+    ottla_ok(
+        &world.bootstrap,
+        &format!("backup restore {vault} --topics t"),
+    )?;
+    world.producer.lock().0 = Producer::new(&world.bootstrap, &[("linger.ms", "0")])?;
+    let old = world.store.lock().objects.clone();
+    let mut committer = world.healthy()?;
+    committer.settings = Some(settings.clone());
+    world.commit(&mut committer, Duration::ZERO)?;
+    world
+        .store
+        .lock()
+        .objects
+        .retain(|path, _| !old.contains_key(path));
+    Ok(committer)
+}
+
+fn run_with_compaction(seed: u64) -> Result<()> {
+    let (mut world, _broker, _folder) = World::start("state")?;
+    world.format = "debezium";
+    client::alter_topic(&world.bootstrap, "t", &[("cleanup.policy", "compact")])?;
+    let mut database = Database::new(seed);
+    database.is_compacted = true;
+    let mut committer = world.healthy()?;
+    let mut settings = settings();
+    for round in 0..10 {
+        (0..15).for_each(|_| database.change_a_row());
+        database.migrate();
+        produce(&world, database.events.drain(..))?;
+        settings.hints.renames.clone_from(&database.renames);
+        committer.settings = Some(settings.clone());
+        world.commit(&mut committer, Duration::ZERO)?;
+        if database.random.random() {
+            ottla_ok(&world.bootstrap, "topic compact t --wait")?;
+        }
+        match database.random.random_range(0..4) {
+            0 => committer = world.healthy()?,
+            1 => settings.rebuild = round.to_string(),
+            2 => committer = restore(&world, &mut settings)?,
+            _ => {}
+        }
+        committer.settings = Some(settings.clone());
+        world.commit(&mut committer, Duration::ZERO)?;
+        check(&world, &database).with_context(|| format!("seed {seed}, round {round}"))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_state_table_equals_its_database_through_compactions_and_restores() -> Result<()> {
+    (0..quick_or_long(3, 60)).try_for_each(run_with_compaction)
+}
+
+fn run_with_reused_names(seed: u64) -> Result<()> {
+    let (mut world, _broker, _folder) = World::start("state")?;
+    world.format = "debezium";
+    let mut database = Database::new(seed);
+    database.connector = ["postgresql", "mysql"][usize::from(seed % 4 == 3)];
+    for name in ["b", "c"] {
+        let of = ["string", "int32"][database.random.random_range(0..2)];
+        database.columns.push(json!({"field": name, "type": of}));
+    }
+    (0..12).for_each(|id| database.change_row(id));
+    database.reuse_names();
+    let mut committer = world.healthy()?;
+    for round in 0..3 {
+        produce(&world, database.events.drain(..))?;
+        world.commit(&mut committer, Duration::ZERO)?;
+        let doubts = ottla_table::Properties::of(&committer.head().unwrap().metadata)?
+            .upkeep
+            .doubts;
+        for row in reader::fields(world.export()?)?.1 {
+            for (name, value) in &database.rows[&(row["id"].as_i64().unwrap() as i32)] {
+                let is_named = doubts
+                    .unconfirmed(None)
+                    .any(|it| *it.doubt.column == **name);
+                ensure!(
+                    is_named || row[name] == *value,
+                    "round {round}: {name} differs after {:?}",
+                    database.renames
+                );
+            }
+        }
+        (0..12).for_each(|id| database.change_row(id));
+    }
+    produce(&world, database.events.drain(..))?;
+    committer
+        .settings
+        .as_mut()
+        .unwrap()
+        .hints
+        .renames
+        .clone_from(&database.renames);
+    world.commit(&mut committer, Duration::ZERO)?;
+    check(&world, &database).with_context(|| format!("with the hints {:?}", database.renames))
+}
+
+#[test]
+fn a_column_that_takes_anothers_name_is_right_or_named_and_a_late_hint_corrects_it() -> Result<()> {
+    (0..quick_or_long(12, 300))
+        .try_for_each(|seed| run_with_reused_names(seed).with_context(|| format!("seed {seed}")))
+}
+
 #[test]
 fn a_rebuild_gives_a_log_table_of_level_1_the_columns_of_a_new_one() -> Result<()> {
     let (mut world, _broker, _folder) = World::start("log")?;
@@ -188,7 +299,7 @@ fn many_placeholders_do_not_change_how_verify_converts_other_rows() -> Result<()
     (0..4_000).for_each(|number| database.change_row(number / 2));
     database
         .columns
-        .push(serde_json::json!({"field": "b", "type": "int32", "default": 7}));
+        .push(json!({"field": "b", "type": "int32", "default": 7}));
     for row in database.rows.values_mut() {
         row.insert("b".to_owned(), 7.into());
     }

@@ -13,6 +13,7 @@ struct Connector<'a> {
     prefix: &'static str,
     table: &'static str,
     position: i64,
+    partition: i32,
     /// The value of `source.snapshot`. The position does not advance during a snapshot.
     snapshot: &'static str,
 }
@@ -25,6 +26,7 @@ impl Connector<'_> {
             prefix: "shop",
             table: "orders",
             position: 0,
+            partition: 0,
             snapshot: "false",
         }
     }
@@ -78,7 +80,14 @@ impl Connector<'_> {
                 &self.encode((json!({"type": "struct", "fields": fields}), payload)),
             )
         };
-        client::produce(self.node.broker.bootstrap(), "t", 0, &[record], &[]).map(drop)
+        client::produce(
+            self.node.broker.bootstrap(),
+            "t",
+            self.partition,
+            &[record],
+            &[],
+        )
+        .map(drop)
     }
 
     fn snapshot(&mut self, ids: &[i64]) -> Result<()> {
@@ -250,6 +259,128 @@ fn an_insert_before_the_delete_of_its_keys_old_row_is_reported() -> Result<()> {
     node.has_fields(json!([{"id": 1}]))?;
     node.has_no_problem()?;
     table_of(["c", "c", "d"])?.reports("as a DEFERRABLE key allows")
+}
+
+#[test]
+fn a_commit_between_an_early_insert_and_its_delete_does_not_hide_them() -> Result<()> {
+    let node = Node::start(&[STATE, DEBEZIUM])?;
+    let mut connector = Connector::of(&node);
+    for n in 0..2 {
+        connector.send("c", &[("id", json!(1)), ("n", json!(n))])?;
+        node.has_fields(json!([{"id": 1, "n": n}]))?;
+    }
+    node.has_no_problem()?;
+    connector.send("d", &[("id", json!(1)), ("n", json!(0))])?;
+    node.reports("as a DEFERRABLE key allows")
+}
+
+/// With `REPLICA IDENTITY USING INDEX`, PostgreSQL does not send the old primary key.
+#[test]
+fn an_update_or_a_delete_for_a_key_without_a_row_is_reported() -> Result<()> {
+    for operation in ["u", "d"] {
+        let node = Node::start(&[STATE, DEBEZIUM])?;
+        let mut connector = Connector::of(&node);
+        connector.send("c", &[("id", json!(1))])?;
+        node.has_fields(json!([{"id": 1}]))?;
+        connector.send(operation, &[("id", json!(2))])?;
+        node.reports("a key that had no row")?;
+    }
+    Ok(())
+}
+
+const COMPACTING: [(&str, &str); 4] = [
+    DEBEZIUM,
+    ("cleanup.policy", "compact"),
+    ("segment.ms", "100"),
+    ("min.cleanable.dirty.ratio", "0.01"),
+];
+const PLACEHOLDER: &str = "__debezium_unavailable_value";
+
+/// Leaves an outdated value of a key in partition 0, and only a placeholder in partition 1.
+fn move_key_and_compact(connector: &mut Connector<'_>) -> Result<()> {
+    connector.send("c", &[("id", json!(1)), ("big", json!("outdated"))])?;
+    connector.partition = 1;
+    for big in ["current", PLACEHOLDER] {
+        connector.send("u", &[("id", json!(1)), ("big", json!(big))])?;
+    }
+    let node = connector.node;
+    eventually(|| {
+        node.put(1, connector.key(&[("id", json!(2))]), "")?;
+        ensure!(
+            !node
+                .run("consume t --exit-at-end -f %p:%o,")?
+                .contains("1:0,")
+        );
+        Ok(())
+    })
+}
+
+#[test]
+fn a_restore_keeps_a_large_value_whose_key_has_moved_to_another_partition() -> Result<()> {
+    let configs = [&COMPACTING[..], &[STATE]].concat();
+    let node = Node::start_with(&configs, |it| it.with("log.cleaner.backoff.ms", 100))?;
+    move_key_and_compact(&mut Connector::of(&node))?;
+    let old = reader::folder(&node.tables())?;
+    node.restore()?;
+    eventually(|| node.run("table describe t"))?;
+    std::fs::remove_dir_all(old)?;
+    node.wait_for_fields(json!([{"id": 1, "big": "current"}]))
+}
+
+#[test]
+fn a_hint_that_comes_after_compaction_leaves_a_large_value_reported() -> Result<()> {
+    let node = Node::start(&[STATE, DEBEZIUM, ("cleanup.policy", "compact")])?;
+    let mut connector = Connector::of(&node);
+    let row = |n: i32, big: &str| vec![("id", json!(1)), ("n", json!(n)), ("big", json!(big))];
+    connector.send("c", &[row(0, "old"), vec![("big2", json!("new"))]].concat())?;
+    for n in 1..=2 {
+        connector.send("u", &row(n, PLACEHOLDER))?;
+        node.wait_for_fields(json!([{"id": 1, "n": n, "big": "old"}]))?;
+        ensure!(node.run("table describe t")?.contains("big"));
+    }
+    node.run("topic compact t --wait")?;
+    node.configure("ottla.table.renames", "big2:big")?;
+    node.reports("column big may have large values of another column")?;
+    for (n, big) in [(3, "new"), (4, PLACEHOLDER), (5, PLACEHOLDER)] {
+        connector.send("u", &row(n, big))?;
+        node.has_fields(json!([{"id": 1, "n": n, "big": "new"}]))?;
+    }
+    node.has_no_problem()
+}
+
+#[test]
+fn a_null_that_may_be_an_unchanged_array_is_reported_unless_the_old_row_was_sent() -> Result<()> {
+    let node = Node::start(&[STATE, DEBEZIUM])?;
+    let send = |operation: &str, before: Value| {
+        let row = json!([{"field": "a", "type": "array", "items": {"type": "double"}}]);
+        let source = json!([{"field": "connector", "type": "string"}]);
+        let fields = json!([
+            {"field": "before", "type": "struct", "fields": row},
+            {"field": "after", "type": "struct", "fields": row},
+            {"field": "source", "type": "struct", "fields": source},
+            {"field": "op", "type": "string"},
+        ]);
+        let payload = json!({"op": operation, "before": before, "after": {"a": null},
+            "source": {"connector": "postgresql"}});
+        let event = json!({"schema": {"type": "struct", "fields": fields}, "payload": payload});
+        node.put(0, "1", event.to_string())
+    };
+    send("c", Value::Null)?;
+    send("u", Value::Null)?;
+    node.reports("column a is NULL after an update")?;
+    send("u", json!({"a": null}))?;
+    node.has_no_problem()
+}
+
+#[test]
+fn a_placeholder_never_takes_an_outdated_value_from_another_partition() -> Result<()> {
+    let node = Node::start_with(&COMPACTING, |it| it.with("log.cleaner.backoff.ms", 100))?;
+    move_key_and_compact(&mut Connector::of(&node))?;
+    node.configure(STATE.0, STATE.1)?;
+    node.wait_for_fields(json!([{"id": 1, "big": null}]))?;
+    node.run("table rebuild t --wait")?;
+    node.wait_for_fields(json!([{"id": 1, "big": null}]))?;
+    node.reports("column big is NULL")
 }
 
 #[test]

@@ -99,11 +99,8 @@ fn a_key_with_a_new_schema_has_one_row_and_stays_deleted_when_its_tombstone_is_g
     node.run("table rebuild t --wait")?;
     node.has("3")?;
 
-    let vault = node.folder.path().join("vault");
     let folder = reader::folder(&node.tables())?;
-    node.run(&format!("backup create {}", vault.display()))?;
-    node.run("topic delete t --yes")?;
-    node.run(&format!("backup restore {} --topics t", vault.display()))?;
+    node.restore()?;
     eventually(|| node.run("table describe t"))?;
     std::fs::remove_dir_all(folder)?;
     node.has("3")?;
@@ -326,6 +323,51 @@ fn a_key_that_gains_a_field_with_a_default_keeps_its_row() -> Result<()> {
 }
 
 #[test]
+fn a_later_default_of_an_added_key_field_changes_no_key() -> Result<()> {
+    let region = |default: Option<&str>| {
+        let mut region = field("region", json!(["string", "null"]));
+        if let Some(default) = default {
+            region["default"] = default.into();
+        }
+        json!([field("id", "int"), region])
+    };
+    for later in [Some("us"), None] {
+        let node = Node::start(&[STATE])?;
+        let first = node.avro("t-key", json!([field("id", "int")]))?;
+        let second = node.avro("t-key", region(Some("eu")))?;
+        let third = node.avro("t-key", region(later))?;
+        node.put(0, first.of(json!({"id": 1})), "old")?;
+        node.put(0, third.of(json!({"id": 2, "region": "eu"})), "deleted")?;
+        node.has("old deleted")?;
+        node.put(0, second.of(json!({"id": 2, "region": "eu"})), "")?;
+        node.put(0, third.of(json!({"id": 1, "region": "us"})), "us")?;
+        node.put(0, third.of(json!({"id": 1, "region": null})), "null")?;
+        node.has("old us null")?;
+        node.put(0, third.of(json!({"id": 1, "region": "eu"})), "eu")?;
+        node.has("us null eu")?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_record_within_a_key_may_gain_a_field_with_a_default() -> Result<()> {
+    let node = Node::start(&[STATE])?;
+    let put = |fields: Value, user: Value, value: &str| {
+        let inner = json!({"type": "record", "name": "User", "fields": fields});
+        let key = node.avro("t-key", json!([field("user", inner)]))?;
+        node.put(0, key.of(json!({"user": user})), value)
+    };
+    put(json!([field("id", "int")]), json!({"id": 1}), "old")?;
+    let region = json!({"name": "region", "type": "int", "default": 7});
+    put(
+        json!([field("id", "int"), region]),
+        json!({"id": 1, "region": 7}),
+        "new",
+    )?;
+    node.has("new").map(drop)
+}
+
+#[test]
 fn a_nested_field_of_another_type_gets_the_second_column_and_a_placeholder_is_named() -> Result<()>
 {
     let node = Node::start(&[STATE])?;
@@ -477,6 +519,20 @@ fn a_default_does_not_replace_a_property_that_the_records_own_schema_lacks() -> 
         register(json!({"a": number, "b": number}))?.of(json!({"a": 3, "b": 6})),
     )?;
     node.wait_for_fields(json!([{"a": 1, "b": null}, {"a": 2, "b": 7}, {"a": 3, "b": 6}]))?;
+    node.reports("column b is NULL where a record has it")
+}
+
+#[test]
+fn a_property_that_only_a_later_schema_declares_is_reported_without_a_default_too() -> Result<()> {
+    let node = Node::start(&[STATE])?;
+    let put = |declared: &str, value: Value| {
+        let schema = json!({"type": "object", "properties": {declared: {"type": "integer"}}});
+        let schema = node.register("t-value", Format::Json, &schema.to_string())?;
+        node.put(0, declared, schema.of(value))
+    };
+    put("a", json!({"a": 1, "b": 5}))?;
+    node.has_fields(json!([{"a": 1}]))?;
+    put("b", json!({"b": 6}))?;
     node.reports("column b is NULL where a record has it")
 }
 

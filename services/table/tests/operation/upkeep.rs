@@ -106,6 +106,22 @@ fn a_restored_topic_continues_its_table_from_the_restore_time() -> Result<()> {
 }
 
 #[test]
+fn a_topic_that_is_restored_twice_without_a_commit_continues_its_table() -> Result<()> {
+    let node = Node::start(&[LOG])?;
+    node.change(0, "a=1 b=2")?;
+    node.has("1 2")?;
+    node.run("topic trim t:0 --before 1 --yes")?;
+    node.run("topic config t --reset ottla.table")?;
+    let old = reader::folder(&node.tables())?;
+    node.restore()?;
+    node.restore()?;
+    node.configure(LOG.0, LOG.1)?;
+    eventually(|| node.run("table describe t"))?;
+    std::fs::remove_dir_all(old)?;
+    node.has("1 2").map(drop)
+}
+
+#[test]
 fn the_catalog_keeps_a_table_that_is_turned_off_and_sends_only_what_is_asked_for() -> Result<()> {
     ottla_testkit::require!(CURL);
     let node = Node::start(&[LOG])?;

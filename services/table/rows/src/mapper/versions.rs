@@ -7,7 +7,7 @@ use ottla_protocol::schema_id::Part;
 use ottla_schema::typed::{Cell, Datum, Identity, Member, Primitive, Shape};
 
 use super::{Content, MAX_PLANS, Mapper};
-use crate::debezium::{Event, Typed, is_placeholder};
+use crate::debezium::{Event, Typed, is_placeholder, lacks_placeholder};
 use crate::history::{History, Mappings};
 use crate::scanner::fields_of;
 use crate::timeline::{Feed, Mapping, Timeline, Version};
@@ -218,6 +218,7 @@ impl Mapper<'_> {
         &mut self,
         input: &Input<'_>,
         image: Typed<'_>,
+        event: Option<&Event<'_>>,
         mapping: Option<&Mapping>,
     ) -> Result<(), Error> {
         let (Shape::Struct(fields), Cell::Struct(first)) = image else {
@@ -225,21 +226,32 @@ impl Mapper<'_> {
         };
         for (index, field) in fields.iter().enumerate() {
             let slot = first + index;
+            let mut note = |cause: Cause, time_ms: i64| {
+                let name = mapping.map_or(Some(&field.name[..]), |it| it.name_of(index));
+                self.doubts
+                    .extend(name.map(|it| (Doubt::new(it, cause), time_ms)));
+            };
+            if self.values.get(slot) == Cell::Null
+                && lacks_placeholder(&field.shape)
+                && event.is_some_and(|it| it.omits_unchanged(&self.values))
+            {
+                // The time 0 lets one confirmation cover all later updates.
+                note(Cause::MaybeUnchanged, 0);
+            }
             if !is_placeholder(self.values.get(slot), &self.values) {
                 continue;
             }
             let earlier = self
                 .unchanged
                 .map(|it| it(input.partition, input.offset, index));
+            let earlier = earlier.transpose()?.flatten();
             let cell = earlier
-                .transpose()?
-                .flatten()
-                .and_then(|it| it.put(&field.shape, &mut self.values));
+                .as_ref()
+                .and_then(|it| it.datum.put(&field.shape, &mut self.values));
             self.values.set(slot, cell.unwrap_or(Cell::Null));
-            let name = mapping.map_or(Some(&field.name[..]), |it| it.name_of(index));
-            if let (Some(name), None) = (name, cell) {
-                self.doubts
-                    .push((Doubt::new(name, Cause::Unavailable), input.timestamp_ms));
+            match cell.and(earlier) {
+                Some(earlier) => earlier.doubts.into_iter().for_each(|it| note(it.0, it.1)),
+                None => note(Cause::Unavailable, input.timestamp_ms),
             }
         }
         Ok(())
@@ -255,6 +267,12 @@ impl Mapper<'_> {
     ) {
         let values = &mut self.values;
         self.doubts.extend_from_slice(&mapping.doubts);
+        if values.unmapped_count() > values.unfit_paths().count() {
+            self.columns.history.has_undeclared = true;
+            let names = mapping.unfed.iter().filter(|it| values.has_undeclared(it));
+            self.doubts
+                .extend(names.map(|it| (Doubt::new(it, Cause::Undeclared), input.timestamp_ms)));
+        }
         for (member, feed) in mapping.members.iter().zip(&mapping.feeds) {
             let cell = match feed {
                 Feed::Field(index) => Some(values.member(row, *index)),

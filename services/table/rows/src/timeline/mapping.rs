@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use ottla_schema::typed::{Datum, Identity, Member, Shape};
 
-use super::{Step, Timeline, Version};
+use super::Timeline;
+use super::causes::Migration;
 use crate::columns::{can_share_column, names};
 use crate::debezium::is_computed;
 use crate::shapes::{is_widening, widened};
@@ -36,6 +37,8 @@ pub(crate) struct Mapping {
     pub(crate) signature: u64,
     pub(crate) members: Vec<Member>,
     pub(crate) feeds: Vec<Feed>,
+    /// The names of later fields that are NULL in the rows of this version, and so have no feed.
+    pub(crate) unfed: Vec<String>,
     /// Each doubt with the timestamp of its migration.
     pub(crate) doubts: Vec<(Doubt, i64)>,
     /// For each field of the version: a number that it has in all versions.
@@ -137,7 +140,8 @@ impl Timeline {
                 }
                 all[number].fields.push((index, field));
                 if self.is_stream && at > 0 {
-                    let cause = cause_of(&self.versions[at - 1], field, index, step);
+                    let (older, newer) = (&self.versions[at - 1], &self.versions[at]);
+                    let cause = Migration { older, newer, step }.cause(index);
                     all[number].causes.extend(cause.map(|it| (at, it)));
                 }
                 current.push(number);
@@ -196,6 +200,8 @@ impl Timeline {
             if mode == Mode::Newest || !is_needless {
                 let place = lineage.field_in(if mode == Mode::Newest { newest } else { at });
                 outputs.push((place.map_or(usize::MAX, |it| it.0), member, feed));
+            } else if !self.is_stream {
+                mapping.unfed.push(member.name);
             }
         }
         outputs.sort_by_key(|it| it.0);
@@ -239,53 +245,4 @@ impl Timeline {
         });
         at.map(|at| lineage.since + at + 1)
     }
-}
-
-/// Returns what a change stream leaves open about a field after a migration.
-fn cause_of(older: &Version, field: &Member, index: usize, step: &Step) -> Option<Cause> {
-    let is_dropped = |old: &usize| !step.contains(&Some(*old));
-    let name_of = |old: usize| older.fields[old].name.as_str().into();
-    let Some(old) = step[index] else {
-        let dropped = (0..older.fields.len()).filter(is_dropped);
-        let has_its_name = |old: usize| older.fields[old].name == field.name;
-        let likeliest = dropped.min_by_key(|old| {
-            let has_other_type = older.fields[*old].shape != field.shape;
-            (has_other_type, has_its_name(*old), old.abs_diff(index))
-        });
-        return Some(match likeliest {
-            Some(old) if has_its_name(old) => Cause::Moved,
-            Some(old) => Cause::MaybeRenamed(name_of(old)),
-            None if is_computed(&field.default) => Cause::ComputedDefault,
-            None => Cause::Added,
-        });
-    };
-    let before = &older.fields[old];
-    if !is_widening(&before.shape, &field.shape) || !keeps_meaning(before, field) {
-        return Some(Cause::TypeChanged);
-    }
-    // PostgreSQL adds columns only at the end. One that appears in the middle is a renamed one.
-    if index > old || step[..index].iter().any(|other| *other > Some(old)) {
-        return Some(Cause::Moved);
-    }
-    let is_key = older.key.iter().any(|it| it.name == before.name);
-    let mut next = (old + 1..older.fields.len()).take_while(is_dropped);
-    let twin = next.find(|it| !is_key && older.fields[*it].shape == field.shape);
-    twin.map(|it| Cause::MaybeReplaced(name_of(it)))
-}
-
-/// Whether the logical type is the same, or only has more digits of a second or more values.
-fn keeps_meaning(before: &Member, after: &Member) -> bool {
-    let [before, after] = [before, after].map(|it| it.logical.as_deref().unwrap_or_default());
-    if let Some((old, new)) = before.split_once('=').zip(after.split_once('=')) {
-        return old.0 == new.0
-            && old
-                .1
-                .split(',')
-                .all(|value| new.1.split(',').any(|it| it == value));
-    }
-    let finer = |name: &str| before.strip_prefix("io.debezium.time.") == Some(name);
-    before == after
-        || after
-            .strip_prefix("io.debezium.time.Micro")
-            .is_some_and(finer)
 }

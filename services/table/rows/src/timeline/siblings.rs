@@ -102,13 +102,12 @@ impl Version {
     /// Whether the first version of a new partition looks like `older` after a column was added or
     /// renamed. Debezium's router gives the keys of all partitions one name.
     fn may_follow(&self, older: &Version) -> bool {
-        let pairs = || self.fields.iter().zip(&older.fields);
-        let renamed = pairs().filter(|(new, old)| new.name != old.name).count();
+        let pairs = self.fields.iter().zip(&older.fields);
+        let renamed = pairs.filter(|(new, old)| new.name != old.name).count();
         !self.key_name.is_empty()
             && self.key_name == older.key_name
             && self.first.source_position != older.first.source_position
-            && self.fields.len() >= older.fields.len()
+            && self.has_types_of(older)
             && renamed <= usize::from(self.fields.len() == older.fields.len())
-            && pairs().all(|(new, old)| new.shape == old.shape)
     }
 }
