@@ -17,7 +17,7 @@ pub struct Doubts(Vec<Noted>);
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Noted {
     pub doubt: Doubt,
-    /// The newest timestamp of a record that has caused it.
+    /// The newest timestamp of a record that has caused it, or the later time of its commit.
     pub time_ms: i64,
     ranges: BTreeMap<i32, Vec<Range<i64>>>,
 }
@@ -33,10 +33,9 @@ impl Doubts {
     /// Returns the doubts that stay with the value in a record's row, with their timestamps.
     pub(crate) fn of_value(&self, column: &str, partition: i32, offset: i64) -> Vec<(Cause, i64)> {
         let own = self.0.iter().filter(|it| {
-            let mut ranges = it.ranges.get(&partition).into_iter().flatten();
             *it.doubt.column == *column
                 && it.doubt.cause.stays_with_value()
-                && ranges.any(|range| range.contains(&offset))
+                && it.has(partition, offset)
         });
         own.map(|it| (it.doubt.cause.clone(), it.time_ms)).collect()
     }
@@ -128,6 +127,19 @@ impl Doubts {
         }
     }
 
+    /// Keeps a confirmation from covering what the `earlier` doubts did not report. Old records can
+    /// cause a new doubt, as they do when a restore has lost their large values.
+    pub(crate) fn date_new(&mut self, earlier: &Doubts, confirmed_ms: Option<i64>, now_ms: i64) {
+        for noted in &mut self.0 {
+            let known = earlier.0.iter().find(|it| it.doubt == noted.doubt);
+            match known.filter(|it| it.doubt.cause != Cause::Unavailable || it.covers(noted)) {
+                Some(known) => noted.time_ms = noted.time_ms.max(known.time_ms),
+                None if Some(noted.time_ms) <= confirmed_ms => noted.time_ms = now_ms,
+                None => {}
+            }
+        }
+    }
+
     pub(crate) fn retain_rows(&mut self, live: &[Offsets]) {
         self.0.retain_mut(|it| it.narrow_to(live));
     }
@@ -138,6 +150,20 @@ impl Doubts {
 }
 
 impl Noted {
+    fn has(&self, partition: i32, offset: i64) -> bool {
+        let mut ranges = self.ranges.get(&partition).into_iter().flatten();
+        ranges.any(|range| range.contains(&offset))
+    }
+
+    /// Compares only the ends of the other's ranges, which may have been joined differently.
+    fn covers(&self, other: &Noted) -> bool {
+        other.ranges.iter().all(|(partition, ranges)| {
+            ranges
+                .iter()
+                .all(|it| self.has(*partition, it.start) && self.has(*partition, it.end - 1))
+        })
+    }
+
     /// Returns false if the doubt concerns none of these records.
     fn narrow_to(&mut self, records: &[Offsets]) -> bool {
         self.ranges.retain(|partition, ranges| {

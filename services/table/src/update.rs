@@ -237,6 +237,9 @@ impl<'a> Update<'a> {
         table.rows.write_deletes(draft)?;
         table.errors.write_deletes(draft)?;
         self.note_progress(table, conversion.cutoff_ms);
+        let confirmed_ms = self.settings.and_then(|it| it.confirmed_ms);
+        let doubts = &mut table.properties.upkeep.doubts;
+        doubts.date_new(&earlier.doubts, confirmed_ms, self.now_ms);
         Ok(())
     }
 
@@ -261,7 +264,10 @@ impl<'a> Update<'a> {
             Earlier::of(table, columns)
         } else {
             let mut earlier = Earlier::of(table, columns);
-            earlier.values = records::without(&earlier.values, &self.state.premature);
+            if !self.state.premature.is_empty() {
+                earlier.premature.clone_from(&self.state.premature);
+                earlier.unread = table.properties.position.unread(&self.step.records);
+            }
             self.begin_state(table);
             earlier
         };

@@ -69,6 +69,29 @@ impl Schemas for LocalSchemas {
         !is_own.unwrap_or(false) && self.subjects(id, part).iter().all(is_of_another_topic)
     }
 
+    fn earlier_ids(&mut self, id: i32, part: Part) -> Result<Vec<i32>, Error> {
+        let own = part.subject(&self.topic);
+        let ids = self.registry.read(|view| {
+            let own = view.subject_for_id(id, &own);
+            let places = view.versions_of_id(id, Some(&own), Deleted::With)?;
+            let Some(place) = places.iter().min_by_key(|it| it.subject != own) else {
+                return Ok(Vec::new());
+            };
+            let earlier = view
+                .versions(&place.subject, Deleted::With)?
+                .into_iter()
+                .filter(|it| *it < place.version);
+            earlier
+                .map(|it| {
+                    Ok(view
+                        .version(&place.subject, Version::Number(it), Deleted::With)?
+                        .id)
+                })
+                .collect()
+        });
+        unless_unavailable(ids).map(Option::unwrap_or_default)
+    }
+
     fn newest(&mut self, subject: &str) -> Result<Option<Arc<Schema>>, Error> {
         unless_unavailable(self.registry.read(|view| {
             let newest = view.version(subject, Version::Latest, Deleted::Without)?;

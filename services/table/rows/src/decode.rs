@@ -183,11 +183,16 @@ impl<'a> Decoder<'a> {
             .is_some_and(|(id, it)| id == NAMED && it.found.schema.format() == Format::Protobuf)
     }
 
-    /// Returns the rank of the last value's schema. A newer schema has a higher rank.
-    pub(crate) fn value_rank(&self) -> Option<u64> {
-        match self.last(Part::Value)? {
+    /// Returns the rank of the last key's or value's schema. A newer schema has a higher rank.
+    pub(crate) fn rank(&self, part: Part) -> Option<u64> {
+        match self.last(part)? {
             (SchemaId::Number(id), known) => {
-                Some((known.found.since_generation as u64) << 32 | id as u64)
+                let (id, place) = known.found.follows.unwrap_or((id, 0));
+                Some(
+                    (known.found.since_generation as u64) << 48
+                        | (id as u64) << 16
+                        | u64::from(place),
+                )
             }
             (SchemaId::Guid(_), _) => None,
         }
@@ -383,6 +388,7 @@ impl<'a> Decoder<'a> {
             schema,
             since_generation: 0,
             is_for_keys: false,
+            follows: None,
         };
         if let SchemaId::Number(number) = id {
             let named = history.hints.subject.as_deref();
@@ -390,6 +396,9 @@ impl<'a> Decoder<'a> {
                 return Ok(Err(FOREIGN));
             }
             found.is_for_keys = part == Part::Key && self.schemas.is_for_keys(number);
+            let earlier = self.schemas.earlier_ids(number, part)?;
+            let highest = earlier.iter().copied().max().filter(|it| *it > number);
+            found.follows = highest.map(|it| (it, earlier.len().try_into().unwrap_or(u16::MAX)));
         }
         if history.rules != Rules::Basic {
             history.schemas.keep(id, part, &found);

@@ -26,6 +26,8 @@ struct Kept {
     since_generation: usize,
     /// See [`Schemas::is_for_keys`].
     is_for_keys: bool,
+    #[serde(default)]
+    follows: Option<(i32, u16)>,
     texts: Texts,
 }
 
@@ -34,6 +36,9 @@ pub(crate) struct Found {
     pub(crate) schema: Arc<Schema>,
     pub(crate) since_generation: usize,
     pub(crate) is_for_keys: bool,
+    /// If an earlier version of its subject has a higher id: the highest one, and the number of
+    /// earlier versions. A schema that another subject had first keeps its low id.
+    pub(crate) follows: Option<(i32, u16)>,
 }
 
 impl KeptSchemas {
@@ -86,6 +91,7 @@ impl KeptSchemas {
             schema: schema.into(),
             since_generation: kept.since_generation,
             is_for_keys: kept.is_for_keys,
+            follows: kept.follows,
         }))
     }
 
@@ -95,6 +101,7 @@ impl KeptSchemas {
             is_key: part == Part::Key,
             since_generation: found.since_generation,
             is_for_keys: found.is_for_keys,
+            follows: found.follows,
             texts: found.schema.texts().clone(),
         }));
     }
@@ -156,6 +163,7 @@ impl KeptSchemas {
                         schema,
                         since_generation: 0,
                         is_for_keys: false,
+                        follows: None,
                     },
                 ),
                 (Some(schema), Some(kept)) if *schema.texts() != kept.texts => {
@@ -175,6 +183,7 @@ impl KeptSchemas {
                     schema,
                     since_generation: self.ends.len(),
                     is_for_keys: part == Part::Key,
+                    follows: None,
                 },
             );
         }

@@ -288,10 +288,7 @@ impl<'a> Scanner<'a> {
             if may_be_renamed(name, fields_of(&shape), history) {
                 history.notice(Cause::KeyRenamed, input.timestamp_ms);
             }
-            let rank = match mapper.decoder.key_id() {
-                Some(SchemaId::Number(_)) => schema,
-                _ => u64::MAX,
-            };
+            let rank = mapper.decoder.rank(Part::Key).unwrap_or(u64::MAX);
             omit_added_defaults(name, rank, (&shape, cell), history, &mut mapper.values);
         }
         put_value((&shape, cell), is_named, &mapper.values, identity);

@@ -22,6 +22,11 @@ pub trait Schemas {
         false
     }
 
+    /// Returns the ids of the versions that precede the known schema `id` in its subject.
+    fn earlier_ids(&mut self, _id: i32, _part: Part) -> Result<Vec<i32>, Error> {
+        Ok(Vec::new())
+    }
+
     /// Returns the newest schema of a subject. Only a committer asks for it.
     fn newest(&mut self, _subject: &str) -> Result<Option<Arc<Schema>>, Error> {
         Ok(None)

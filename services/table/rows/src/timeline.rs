@@ -2,7 +2,7 @@
 //!
 //! In a change stream, a version lasts from one migration to the next, and its events tell when
 //! that was. The same schema may return, as it does when a column is dropped and added again.
-//! Elsewhere old and new producers run side by side, so the ids of the schemas give the order.
+//! Elsewhere old and new producers run side by side, so the registry gives the order.
 
 mod causes;
 mod mapping;

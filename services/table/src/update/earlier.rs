@@ -13,8 +13,11 @@ use crate::table::Table;
 pub(super) struct Earlier {
     pub(super) columns: Columns,
     pub(super) doubts: Doubts,
-    /// The records that a state table had, unless their rows cannot be trusted.
+    /// The records that a state table had.
     pub(super) values: Records,
+    /// Those of them whose placeholders may stand for a value in one of the `unread` records.
+    pub(super) premature: Records,
+    pub(super) unread: Records,
     /// The files of a log table have their records only after [`Earlier::live`].
     files: Vec<(Part, Data)>,
 }
@@ -38,6 +41,8 @@ impl Earlier {
             columns,
             doubts: table.properties.upkeep.doubts.clone(),
             values: table.values.clone(),
+            premature: Records::new(),
+            unread: Records::new(),
             files: files.collect(),
         }
     }

@@ -9,7 +9,9 @@ use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 
 use ottla_client::error::Outcome;
-use ottla_rows::{self as rows, Cause, Columns, EarlierValue, FieldValue, Input, Order, Scanner};
+use ottla_rows::{
+    self as rows, Cause, Columns, Datum, EarlierValue, FieldValue, Input, Order, Scanner,
+};
 use ottla_state::topic::{Pages, ResolvedCut};
 use ottla_state::{Brokers, Offsets};
 use siphasher::sip128::SipHasher13;
@@ -46,6 +48,9 @@ pub(super) struct Unchanged {
     /// By the partition and offset of a record, and the index of its field.
     slots: BTreeMap<(i32, i64, usize), Slot>,
     latest: BTreeMap<Slot, Option<Latest>>,
+    /// The latest of the [`Earlier::unread`] events with a value, and the hash of that value.
+    unread: BTreeMap<Slot, (Order, u128)>,
+    hasher: SipHasher13,
     /// The values are large, so they are not kept in memory.
     file: Option<File>,
     file_bytes: u64,
@@ -101,16 +106,17 @@ impl Unchanged {
         source: &mut Source<'_>,
         earlier: &Earlier,
     ) -> Outcome<Unchanged> {
-        let mut found = Unchanged {
-            folder: draft.scratch.clone(),
-            ..Unchanged::default()
-        };
         let wanted = records::common(records, conversion.partial);
         if records::count(&wanted) == 0 {
-            return Ok(found);
+            return Ok(Unchanged::default());
         }
-        let cut = &conversion.cut;
         let hasher = SipHasher13::new_with_key(&ottla_platform::random_bytes());
+        let mut found = Unchanged {
+            folder: draft.scratch.clone(),
+            hasher,
+            ..Unchanged::default()
+        };
+        let cut = &conversion.cut;
         let scanner = Scanner::new(
             properties.columns.clone(),
             properties.definition.options(),
@@ -151,6 +157,9 @@ impl Unchanged {
             |scanner, hash, order| {
                 scanner.each_field(|index, field, value| {
                     let slot = (hash, field);
+                    if records::has(&earlier.unread, order.partition, order.offset) {
+                        found.note_unread(slot, order, value);
+                    }
                     match found.is_news(slot, &order).then(value) {
                         Some(FieldValue::Known(datum)) => {
                             let doubts = scanner.doubts_of_field(index);
@@ -216,6 +225,7 @@ impl Unchanged {
                     && self.is_news(cell.slot, &cell.order)
                     && !(prefers_events && is_known)
                     && let Some(datum) = row.field(&cell.name).cloned()
+                    && !self.is_outdated(cell, &datum, earlier)
                 {
                     let mut doubts = earlier
                         .doubts
@@ -235,6 +245,34 @@ impl Unchanged {
             }
             Ok(())
         })
+    }
+
+    fn hash_of(&self, datum: &Datum) -> u128 {
+        let bytes = serde_json::to_vec(datum).expect("plain data can be written as JSON");
+        self.hasher.hash(&bytes).as_u128()
+    }
+
+    fn note_unread(&mut self, slot: Slot, order: Order, value: &dyn Fn() -> FieldValue) {
+        let is_latest = self
+            .unread
+            .get(&slot)
+            .is_none_or(|it| order.replaces(&it.0));
+        let datum = match (is_latest && self.latest.contains_key(&slot)).then(value) {
+            Some(FieldValue::Known(datum)) => datum,
+            Some(FieldValue::Unknown) => Datum::Null,
+            Some(FieldValue::Unchanged(_)) | None => return,
+        };
+        self.unread.insert(slot, (order, self.hash_of(&datum)));
+    }
+
+    /// Whether a late event has another value than the stored one. Events that a connector sends
+    /// again are late too, but they have the same value or none.
+    fn is_outdated(&self, cell: &StoredCell, stored: &Datum, earlier: &Earlier) -> bool {
+        records::has(&earlier.premature, cell.order.partition, cell.order.offset)
+            && self
+                .unread
+                .get(&cell.slot)
+                .is_some_and(|it| it.1 != self.hash_of(stored))
     }
 
     fn is_news(&self, slot: Slot, order: &Order) -> bool {

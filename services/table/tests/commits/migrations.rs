@@ -163,6 +163,10 @@ fn run_with_compaction(seed: u64) -> Result<()> {
     for round in 0..10 {
         (0..15).for_each(|_| database.change_a_row());
         database.migrate();
+        (0..5).for_each(|_| database.change_a_row());
+        // A connector that has crashed sends its last events again.
+        let kept = database.random.random_range(0..2 * database.events.len());
+        let again = Vec::from_iter(database.events.iter().skip(kept).cloned());
         produce(&world, database.events.drain(..))?;
         settings.hints.renames.clone_from(&database.renames);
         committer.settings = Some(settings.clone());
@@ -170,6 +174,7 @@ fn run_with_compaction(seed: u64) -> Result<()> {
         if database.random.random() {
             ottla_ok(&world.bootstrap, "topic compact t --wait")?;
         }
+        produce(&world, again.into_iter())?;
         match database.random.random_range(0..4) {
             0 => committer = world.healthy()?,
             1 => settings.rebuild = round.to_string(),

@@ -328,6 +328,27 @@ fn a_restore_keeps_a_large_value_whose_key_has_moved_to_another_partition() -> R
 }
 
 #[test]
+fn a_confirmation_does_not_cover_a_later_loss_in_older_rows() -> Result<()> {
+    let node = Node::start(&[DEBEZIUM])?;
+    let mut connector = Connector::of(&node);
+    connector.send("c", &[("id", json!(1)), ("big", json!(PLACEHOLDER))])?;
+    let confirm = || {
+        node.configure(
+            "ottla.table.confirmed.ms",
+            &ottla_platform::wall_ms().to_string(),
+        )
+    };
+    confirm()?;
+    node.configure(STATE.0, STATE.1)?;
+    node.wait_for_fields(json!([{"id": 1, "big": null}]))?;
+    node.run("table rebuild t --wait")?;
+    ensure!(node.run("table verify t").is_err());
+    confirm()?;
+    node.run("table rebuild t --wait")?;
+    node.run("table verify t").map(drop)
+}
+
+#[test]
 fn a_hint_that_comes_after_compaction_leaves_a_large_value_reported() -> Result<()> {
     let node = Node::start(&[STATE, DEBEZIUM, ("cleanup.policy", "compact")])?;
     let mut connector = Connector::of(&node);

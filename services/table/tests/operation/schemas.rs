@@ -537,6 +537,22 @@ fn a_property_that_only_a_later_schema_declares_is_reported_without_a_default_to
 }
 
 #[test]
+fn the_newest_version_of_a_subject_may_have_the_lowest_id() -> Result<()> {
+    let node = Node::start(&[STATE])?;
+    let fields = json!([
+        {"name": "b", "type": "int", "aliases": ["a"]},
+        {"name": "c", "type": "int", "default": 7},
+    ]);
+    node.avro("other-value", fields.clone())?;
+    let old = node.avro("t-value", json!([field("a", "int")]))?;
+    let new = node.avro("t-value", fields)?;
+    ensure!(new.0 < old.0);
+    node.put(0, "1", old.of(json!({"a": 1})))?;
+    node.put(0, "2", new.of(json!({"b": 2, "c": 2})))?;
+    node.has_fields(json!([{"b": 1, "c": 7}, {"b": 2, "c": 2}]))
+}
+
+#[test]
 fn an_unsigned_number_that_gets_wider_stays_one_column() -> Result<()> {
     let node = Node::start(&[STATE])?;
     for of in ["uint32", "uint64"] {

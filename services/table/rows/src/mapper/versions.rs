@@ -93,7 +93,7 @@ impl Mapper<'_> {
                     }
                     _ => Default::default(),
                 };
-                let rank = self.decoder.value_rank().filter(|_| event.is_none());
+                let rank = self.decoder.rank(Part::Value).filter(|_| event.is_none());
                 let version = Version::new(order, rank, key, fields);
                 let name = match fields.first().map(|it| &it.identity) {
                     Some(Identity::Number(message, _)) => message.clone(),
