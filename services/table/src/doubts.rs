@@ -100,7 +100,7 @@ impl Doubts {
         let lasts = |it: &mut Noted| {
             matches!(
                 it.doubt.cause,
-                Cause::DeletesMayBeLost | Cause::RegistryChanged
+                Cause::DeletesMayBeLost | Cause::RegistryChanged | Cause::Retyped
             )
         };
         self.0.retain_mut(|it| lasts(it) || it.narrow_to(copied));

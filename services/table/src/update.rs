@@ -6,7 +6,7 @@ mod unchanged;
 
 use ottla_client::error::{Error, Outcome};
 use ottla_platform::wall_ms;
-use ottla_rows::{Cause, Columns, History, Rules};
+use ottla_rows::{Cause, Columns, Doubted, History, Rules};
 use ottla_state::Offsets;
 use ottla_state::topic::{Pages, ResolvedCut};
 
@@ -233,6 +233,16 @@ impl<'a> Update<'a> {
         }
         if table.properties.columns.iceberg_fields() != earlier.columns.iceberg_fields() {
             table.properties.columns_since = draft.version;
+        }
+        let properties = &mut table.properties;
+        if is_log && conversion.is_full && properties.upkeep.hints.subject.is_some() {
+            let rows = Doubted {
+                time_ms: self.now_ms,
+                ..Doubted::default()
+            };
+            for doubt in properties.columns.retyped_since(&earlier.columns) {
+                properties.upkeep.doubts.note(doubt, &rows);
+            }
         }
         table.rows.write_deletes(draft)?;
         table.errors.write_deletes(draft)?;

@@ -46,6 +46,7 @@ pub enum Cause {
     ChangeWithoutRow,
     HintTooLate,
     MaybeUnchanged,
+    Retyped,
 }
 
 impl Cause {
@@ -119,6 +120,7 @@ impl Doubt {
             );
         }
         let remedy = match self.cause {
+            Cause::Retyped => "read both columns in queries",
             Cause::Split => "run `ottla table rebuild`",
             Cause::Unfit | Cause::Undeclared => {
                 "read those values from _kafka_unmapped, or change them at the source"
@@ -159,6 +161,9 @@ impl Doubt {
             Cause::Unavailable => "is NULL where no event has its large value",
             Cause::MaybeUnchanged => {
                 "is NULL after an update, which Debezium also sends for an unchanged large array"
+            }
+            Cause::Retyped => {
+                "has another type in the subject, so a rebuild has moved values to a second column"
             }
             Cause::HintTooLate => {
                 "may have large values of another column, whose events were gone before the hint"

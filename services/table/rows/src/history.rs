@@ -11,7 +11,7 @@ use crate::kept::KeptSchemas;
 use crate::key_forms::KeyForms;
 use crate::key_types::KeyDefault;
 use crate::timeline::{Mapping, Mode, Timeline};
-use crate::{Cause, Columns, Error, Options, Order, Schemas};
+use crate::{Cause, Columns, Doubt, Error, Options, Order, Schemas};
 
 /// The rules by which a table converts records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -211,6 +211,21 @@ impl Columns {
             self.history.rules == Rules::Full && !fed.is_empty() && self.retain_fed_by(&fed);
         self.history.revision += u32::from(has_removed || !keeps_rows);
         after
+    }
+
+    /// Returns a doubt for each `earlier` column whose field has since got another column.
+    pub fn retyped_since(&self, earlier: &Columns) -> Vec<Doubt> {
+        let is_new = |id: i32| earlier.root.column(id).is_none();
+        let retyped = earlier.root.links.iter().filter(|(field, _)| {
+            self.root
+                .links
+                .iter()
+                .any(|it| it.0 == *field && is_new(it.1))
+        });
+        let columns = retyped.filter_map(|it| self.root.column(it.1));
+        columns
+            .map(|it| Doubt::new(&it.name, Cause::Retyped))
+            .collect()
     }
 
     pub fn has_schemas(&self) -> bool {

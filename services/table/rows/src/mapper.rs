@@ -298,6 +298,13 @@ impl<'a> Mapper<'a> {
             self.doubts
                 .push((Doubt::of_rows(Cause::SchemaUnknown), row.timestamp_ms()));
         }
+        let hints = &self.columns.history.hints;
+        if hints.subject.is_some() || hints.infers {
+            for name in row.unmapped_columns(&self.columns) {
+                self.doubts
+                    .push((Doubt::new(name, Cause::Undeclared), row.timestamp_ms()));
+            }
+        }
         let form = Form::Stored(row.values.keys().copied().collect());
         if !self.plans.contains_key(&form) {
             let mut members = row.members(&self.columns);

@@ -9,6 +9,7 @@ use ottla_schema::typed::{Datum, Identity, Member, Primitive, Shape, Values};
 use parquet::file::reader::{FileReader as _, SerializedFileReader};
 use parquet::record::{Field, Row};
 use parquet::schema::types::{Type, TypePtr};
+use serde::de::IgnoredAny;
 
 use crate::columns::{Column, Fields, Kind, TIMESTAMP_ID, names};
 use crate::debezium::is_placeholder;
@@ -232,6 +233,24 @@ impl StoredRow<'_> {
         let root = &self.columns.root;
         let columns = self.values.keys().filter_map(|id| root.column(*id));
         Vec::from_iter(columns.map(|it| member_of(root, it, into.root.column(it.id).is_some())))
+    }
+
+    /// Returns the columns of `into` whose values this row has only in `_kafka_unmapped`.
+    pub(crate) fn unmapped_columns<'a>(&self, into: &'a Columns) -> Vec<&'a str> {
+        let text = self.added(names::UNMAPPED).and_then(|it| it.1.text());
+        let unmapped: Option<BTreeMap<String, IgnoredAny>> =
+            text.and_then(|it| serde_json::from_str(&it).ok());
+        let column_of = |path: &String| {
+            let name = path.strip_prefix("/value/")?;
+            let field = Identity::Name(name.replace("~1", "/").replace("~0", "~"));
+            let link = into.root.links.iter().find(|it| it.0 == field)?;
+            Some(&into.root.column(link.1)?.name[..])
+        };
+        unmapped
+            .unwrap_or_default()
+            .keys()
+            .filter_map(column_of)
+            .collect()
     }
 
     /// Returns the reason, if this is a row of the errors.

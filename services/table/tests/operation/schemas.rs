@@ -553,6 +553,55 @@ fn the_newest_version_of_a_subject_may_have_the_lowest_id() -> Result<()> {
 }
 
 #[test]
+fn an_alias_that_is_added_after_its_rename_still_finds_the_old_values() -> Result<()> {
+    let node = Node::start(&[STATE])?;
+    let renamed = |aliases: &[&str]| {
+        let field = json!({"name": "b", "type": "long", "default": 0, "aliases": aliases});
+        node.avro("t-value", json!([field]))
+    };
+    let old = node.avro("t-value", json!([field("a", "int")]))?;
+    node.put(0, "1", old.of(json!({"a": 1})))?;
+    node.put(0, "2", renamed(&[])?.of(json!({"b": 2})))?;
+    node.has_fields(json!([{"a": 1, "b": 0}, {"a": null, "b": 2}]))?;
+    node.put(0, "2", renamed(&["a"])?.of(json!({"b": 3})))?;
+    node.has_fields(json!([{"a": 1, "b": 1}, {"a": null, "b": 3}]))
+}
+
+#[test]
+fn a_rebuild_names_a_new_column_that_it_cannot_fill_in_rows_whose_records_are_gone() -> Result<()> {
+    let node = Node::start(&[("ottla.table.value.subject", "s")])?;
+    let register = |properties: Value| {
+        let schema = json!({"type": "object", "properties": properties});
+        node.register("s", Format::Json, &schema.to_string())
+    };
+    let number = json!({"type": "integer"});
+    register(json!({"a": number}))?;
+    node.configure(LOG.0, LOG.1)?;
+    node.put(0, "1", r#"{"a": 1, "b": 5}"#)?;
+    node.put(0, "2", r#"{"a": 2, "b": 6}"#)?;
+    node.has_fields(json!([{"a": 1}, {"a": 2}]))?;
+    node.run("topic trim t:0 --before 1 --yes")?;
+    register(json!({"a": number, "b": number}))?;
+    node.run("table rebuild t --wait")?;
+    node.wait_for_fields(json!([{"a": 1, "b": null}, {"a": 2, "b": 6}]))?;
+    node.reports("column b is NULL where a record has it")
+}
+
+#[test]
+fn a_subject_that_moves_inferred_values_to_a_second_column_is_reported() -> Result<()> {
+    let node = Node::start(&[LOG, ("ottla.table.value.infer", "true")])?;
+    node.put(0, "1", r#"{"a": 1}"#)?;
+    node.has_fields(json!([{"a": 1}]))?;
+    let schema = json!({"type": "object", "properties": {"a": {"type": "number"}}});
+    node.register("s", Format::Json, &schema.to_string())?;
+    node.configure("ottla.table.value.subject", "s")?;
+    node.wait_for_fields(json!([{"a": null, "a_2": 1.0}]))?;
+    node.run("table rebuild t --wait")?;
+    ensure!(node.run("table verify t").is_err());
+    node.reports("column a has another type in the subject")
+}
+
+#[test]
 fn an_unsigned_number_that_gets_wider_stays_one_column() -> Result<()> {
     let node = Node::start(&[STATE])?;
     for of in ["uint32", "uint64"] {

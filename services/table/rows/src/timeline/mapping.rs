@@ -79,6 +79,12 @@ impl<'t> Lineage<'t> {
         self.fields.get(version.checked_sub(self.since)?).copied()
     }
 
+    fn has_alias(&self, field: &Member) -> bool {
+        self.fields
+            .iter()
+            .any(|it| it.1.aliases.contains(&field.identity))
+    }
+
     fn widest(&self, own: &Shape, version: usize) -> Shape {
         let others = (self.since..)
             .zip(&self.fields)
@@ -190,11 +196,19 @@ impl Timeline {
                     time_of(lineage.end()),
                 ));
             }
-            let (member, feed) = self.output(lineage, at, mode);
+            let (member, mut feed) = self.output(lineage, at, mode);
+            let is_taken = outputs.iter().any(|it| it.1.name == member.name);
+            // An alias may name a field that the version before its own no longer had.
+            if matches!(feed, Feed::Constant(_))
+                && mode == Mode::Union
+                && !self.is_stream
+                && !is_taken
+                && let Some(index) = version.fields.iter().position(|it| lineage.has_alias(it))
+            {
+                feed = Feed::Cast(index);
+            }
             let is_needless = match &feed {
-                Feed::Constant(it) => {
-                    it.is_null() || outputs.iter().any(|it| it.1.name == member.name)
-                }
+                Feed::Constant(it) => it.is_null() || is_taken,
                 _ => false,
             };
             if mode == Mode::Newest || !is_needless {
