@@ -67,7 +67,7 @@ pub struct Member {
     /// The value for records of versions that lack this member.
     pub default: Datum,
     /// The name of the logical type. It may change while the shape stays the same. An enum of
-    /// Debezium is followed by `=` and its values, which are separated by commas.
+    /// Debezium or Protobuf is followed by `=` and its values, which are separated by commas.
     pub logical: Option<String>,
 }
 

@@ -150,7 +150,14 @@ fn plan_fields(
             count,
             read,
         });
+        let logical = field.kind().as_enum().map(|of| {
+            let values = of
+                .values()
+                .map(|it| format!("{}:{}", it.number(), it.name()));
+            format!("enum={}", Vec::from_iter(values).join(","))
+        });
         members.push(Member {
+            logical,
             identity: Identity::Number(message.name().to_owned(), field.number()),
             aliases: vec![Identity::Name(field.name().to_owned())],
             default,

@@ -155,13 +155,6 @@ pub(crate) fn is_placeholder(cell: Cell, values: &Values) -> bool {
     }
 }
 
-/// Whether Debezium sends null instead of a placeholder for a large value of this type.
-pub(crate) fn lacks_placeholder(shape: &Shape) -> bool {
-    use Primitive::{Binary, Int, Json, Long, String, Uuid};
-    matches!(shape, Shape::List(item)
-        if !matches!(**item, Shape::Primitive(Binary | Int | Json | Long | String | Uuid)))
-}
-
 fn is_array_placeholder(cell: Cell, values: &Values) -> bool {
     let items = || values.items(cell).map(|slot| values.get(slot));
     match items().next() {

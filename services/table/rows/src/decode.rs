@@ -155,6 +155,12 @@ impl<'a> Decoder<'a> {
         self.last[Part::Key as usize].map(|it| it.0)
     }
 
+    /// Whether a null in the last key is a value. In the other formats, the field may be absent.
+    pub(crate) fn is_key_in_avro(&self) -> bool {
+        self.last(Part::Key)
+            .is_some_and(|it| it.1.found.schema.format() == Format::Avro)
+    }
+
     /// Returns the name of the last key's or value's type. In Debezium's keys, it names the table.
     pub(crate) fn full_name(&self, part: Part) -> &str {
         match self.last(part) {

@@ -47,6 +47,7 @@ pub enum Cause {
     HintTooLate,
     MaybeUnchanged,
     Retyped,
+    KeyRetyped,
 }
 
 impl Cause {
@@ -98,6 +99,7 @@ impl Doubt {
             self.cause,
             Cause::KeyChanged
                 | Cause::KeyRenamed
+                | Cause::KeyRetyped
                 | Cause::KeysShared
                 | Cause::NoKey
                 | Cause::NoPrimaryKey
@@ -135,7 +137,9 @@ impl Doubt {
             Cause::TruncateIgnored => "give each table its own topic",
             Cause::NoKey | Cause::NoPrimaryKey => "ottla.table=log keeps every record",
             Cause::NotInSnapshot => "send tombstones for the keys that the source no longer has",
-            Cause::KeyRenamed => "if they are the same keys, send tombstones for their old forms",
+            Cause::KeyRenamed | Cause::KeyRetyped => {
+                "if they are the same keys, send tombstones for their old forms"
+            }
             Cause::ParentInSnapshot => "if so, capture only one of them, into a new topic",
             Cause::KeysShared => "unless their keys never overlap, give each table its own topic",
             Cause::SourceRenamed => "if it is the same table, take a new snapshot into a new topic",
@@ -164,6 +168,9 @@ impl Doubt {
             }
             Cause::Retyped => {
                 "has another type in the subject, so a rebuild has moved values to a second column"
+            }
+            Cause::KeyRetyped => {
+                "in its new schema, the same key may decode to other values, which doubles rows"
             }
             Cause::HintTooLate => {
                 "may have large values of another column, whose events were gone before the hint"

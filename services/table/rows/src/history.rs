@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::kept::KeptSchemas;
 use crate::key_forms::KeyForms;
-use crate::key_types::KeyDefault;
+use crate::key_types::{KeyDefault, KeyShapes};
 use crate::timeline::{Mapping, Mode, Timeline};
 use crate::{Cause, Columns, Doubt, Error, Options, Order, Schemas};
 
@@ -58,6 +58,8 @@ pub struct History {
     pub(crate) key_fields: BTreeMap<String, Vec<Identity>>,
     #[serde(default)]
     pub(crate) key_defaults: Vec<KeyDefault>,
+    #[serde(default)]
+    pub(crate) key_shapes: KeyShapes,
     /// Increases whenever earlier keys get another identity.
     pub key_revision: u32,
     /// A key may have records with different bytes, or in different partitions. Compaction treats

@@ -1,11 +1,12 @@
 //! Compares the versions of a key's record type, so that a key keeps its row when it gains a field.
 //! Debezium's keys are compared by position instead.
 
-use ottla_schema::typed::{Cell, Datum, Identity, Member, Shape, Values};
+use ottla_schema::typed::{Cell, Datum, Identity, Member, Primitive, Shape, Values};
 use serde::{Deserialize, Serialize};
 
 use crate::debezium::Typed;
 use crate::history::History;
+use crate::shapes::keeps_meaning;
 
 const MAX_KEY_TYPES: usize = 256;
 const MAX_ADDED_FIELDS: usize = 256;
@@ -45,10 +46,62 @@ pub(crate) fn may_be_renamed(name: &str, members: &[Member], history: &History) 
     }
 }
 
+/// The shapes that the keys have had, with the names of their types.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct KeyShapes {
+    shapes: Vec<(String, Shape)>,
+    /// A key has had data that its schema does not declare, but another version may.
+    has_undeclared: bool,
+}
+
+impl KeyShapes {
+    /// Returns true if another version of the type may decode the same key to other values.
+    pub(crate) fn add(&mut self, name: &str, shape: &Shape, has_undeclared: bool) -> bool {
+        self.has_undeclared |= has_undeclared;
+        let versions = || self.shapes.iter().filter(|it| it.0 == name).map(|it| &it.1);
+        let may_differ =
+            versions().any(|it| it != shape && (self.has_undeclared || !decode_alike(it, shape)));
+        if self.shapes.len() < MAX_KEY_TYPES && !versions().any(|it| it == shape) {
+            self.shapes.push((name.to_owned(), shape.clone()));
+        }
+        may_differ
+    }
+}
+
+/// Whether the fields that both shapes have differ only in ways that a row's identity ignores.
+fn decode_alike(ours: &Shape, theirs: &Shape) -> bool {
+    use Primitive::{Binary, Decimal, Double, Float, Int, Long, String};
+    match (ours, theirs) {
+        (Shape::Primitive(ours), Shape::Primitive(theirs)) => {
+            let kind = |of: Primitive| match of {
+                Int | Float | Double | Decimal(..) => Long,
+                Binary => String,
+                other => other,
+            };
+            kind(*ours) == kind(*theirs)
+        }
+        (Shape::List(ours), Shape::List(theirs)) | (Shape::Map(_, ours), Shape::Map(_, theirs)) => {
+            decode_alike(ours, theirs)
+        }
+        (Shape::Struct(ours), Shape::Struct(theirs)) => ours.iter().all(|own| {
+            let other = theirs
+                .iter()
+                .find(|it| first_identity(it) == first_identity(own));
+            other.is_none_or(|it| {
+                let is_enum = own.logical.as_ref().is_some_and(|it| it.contains('='));
+                decode_alike(&own.shape, &it.shape)
+                    && (!is_enum || keeps_meaning(own, it) || keeps_meaning(it, own))
+            })
+        }),
+        _ => false,
+    }
+}
+
 /// Sets a key's field to null if it has its [`KeyDefault`], and another version lacks the field.
 pub(crate) fn omit_added_defaults(
     name: &str,
     rank: u64,
+    has_explicit_nulls: bool,
     key: Typed<'_>,
     history: &mut History,
     values: &mut Values,
@@ -72,9 +125,13 @@ pub(crate) fn omit_added_defaults(
         if !history.key_fields[name].contains(field) {
             let default = default_of(name, rank, member, history);
             let value = Datum::of(&member.shape, values.get(slot), values);
-            if value == *default {
+            // Protobuf states no default for a repeated field.
+            let is_unset =
+                matches!(field, Identity::Number(..)) && values.get(slot) == Cell::NO_ITEMS;
+            if value == *default || is_unset {
                 values.set(slot, Cell::Null);
-            } else if value.is_null()
+            } else if has_explicit_nulls
+                && value.is_null()
                 && let Some(cell) = default.put(&member.shape, values)
             {
                 // Null now stands for the default, so the default stands for an explicit null.
@@ -83,7 +140,14 @@ pub(crate) fn omit_added_defaults(
         }
         if let Shape::Struct(_) = member.shape {
             let nested = (&member.shape, values.get(slot));
-            omit_added_defaults(&format!("{name}.{field:?}"), rank, nested, history, values);
+            omit_added_defaults(
+                &format!("{name}.{field:?}"),
+                rank,
+                has_explicit_nulls,
+                nested,
+                history,
+                values,
+            );
         }
     }
 }

@@ -2,6 +2,7 @@
 //! where it stands among the changes.
 
 use std::io::Write as _;
+use std::sync::Arc;
 
 use ottla_protocol::schema_id::{Part, SchemaId};
 use ottla_schema::typed::{Cell, Datum, Identity, Member, Shape, Values};
@@ -45,6 +46,8 @@ pub enum FieldValue {
 pub struct Scanner<'a> {
     mapper: Mapper<'a>,
     identity: Vec<u8>,
+    /// The shape of the last key, which has been compared with the earlier ones.
+    key_shape: Option<Arc<Shape>>,
     /// The value of the last change event, with its version and order.
     event: Option<(Content, Option<Place>, Order)>,
     earlier: Option<(&'a History, Mappings)>,
@@ -59,6 +62,7 @@ impl<'a> Scanner<'a> {
         Scanner {
             mapper,
             identity: Vec::new(),
+            key_shape: None,
             event: None,
             earlier: None,
             has_unknown_keys: false,
@@ -242,7 +246,10 @@ impl<'a> Scanner<'a> {
     /// Sets the identity, and returns the key if it has a schema.
     fn identify(&mut self, input: &Input<'_>) -> Result<Content, Error> {
         let Scanner {
-            mapper, identity, ..
+            mapper,
+            identity,
+            key_shape,
+            ..
         } = self;
         let bytes = input.key.unwrap_or_default();
         identity.clear();
@@ -288,8 +295,23 @@ impl<'a> Scanner<'a> {
             if may_be_renamed(name, fields_of(&shape), history) {
                 history.notice(Cause::KeyRenamed, input.timestamp_ms);
             }
+            let has_undeclared = mapper.values.unmapped_count() > 0;
+            if has_undeclared || !key_shape.as_ref().is_some_and(|it| Arc::ptr_eq(it, &shape)) {
+                *key_shape = Some(Arc::clone(&shape));
+                if history.key_shapes.add(name, &shape, has_undeclared) {
+                    history.notice(Cause::KeyRetyped, input.timestamp_ms);
+                }
+            }
             let rank = mapper.decoder.rank(Part::Key).unwrap_or(u64::MAX);
-            omit_added_defaults(name, rank, (&shape, cell), history, &mut mapper.values);
+            let is_avro = mapper.decoder.is_key_in_avro();
+            omit_added_defaults(
+                name,
+                rank,
+                is_avro,
+                (&shape, cell),
+                history,
+                &mut mapper.values,
+            );
         }
         put_value((&shape, cell), is_named, &mapper.values, identity);
         let unmapped = mapper.values.put_unmapped();

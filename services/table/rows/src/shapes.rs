@@ -35,6 +35,23 @@ pub(crate) fn is_widening(from: &Shape, to: &Shape) -> bool {
     }
 }
 
+/// Whether the logical type is the same, or only has more digits of a second or more values.
+pub(crate) fn keeps_meaning(before: &Member, after: &Member) -> bool {
+    let [before, after] = [before, after].map(|it| it.logical.as_deref().unwrap_or_default());
+    if let Some((old, new)) = before.split_once('=').zip(after.split_once('=')) {
+        return old.0 == new.0
+            && old
+                .1
+                .split(',')
+                .all(|value| new.1.split(',').any(|it| it == value));
+    }
+    let finer = |name: &str| before.strip_prefix("io.debezium.time.") == Some(name);
+    before == after
+        || after
+            .strip_prefix("io.debezium.time.Micro")
+            .is_some_and(finer)
+}
+
 /// Returns `ours` with each number widened so that it also holds the one in `theirs`. If `theirs`
 /// is newer, structs take its names, and gain its members that have a default.
 pub(crate) fn widened(ours: &Shape, theirs: &Shape, is_newer: bool) -> Shape {

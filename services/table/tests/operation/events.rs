@@ -373,7 +373,7 @@ fn a_hint_that_comes_after_compaction_leaves_a_large_value_reported() -> Result<
 fn a_null_that_may_be_an_unchanged_array_is_reported_unless_the_old_row_was_sent() -> Result<()> {
     let node = Node::start(&[STATE, DEBEZIUM])?;
     let send = |operation: &str, before: Value| {
-        let row = json!([{"field": "a", "type": "array", "items": {"type": "double"}}]);
+        let row = json!([{"field": "a", "type": "array", "items": {"type": "int16"}}]);
         let source = json!([{"field": "connector", "type": "string"}]);
         let fields = json!([
             {"field": "before", "type": "struct", "fields": row},

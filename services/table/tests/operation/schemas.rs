@@ -602,6 +602,73 @@ fn a_subject_that_moves_inferred_values_to_a_second_column_is_reported() -> Resu
 }
 
 #[test]
+fn a_key_with_the_same_payload_keeps_its_row_in_a_new_schema_or_is_reported() -> Result<()> {
+    let json = |more: Value| {
+        let properties = if more.is_null() {
+            json!({"id": {"type": "integer"}})
+        } else {
+            json!({"id": {"type": "integer"}, "t": more})
+        };
+        (
+            Format::Json,
+            json!({"type": "object", "properties": properties}).to_string(),
+        )
+    };
+    let protobuf = |more: &str| {
+        let text = format!("syntax = \"proto3\"; message K {{ int32 id = 1; {more} }}");
+        (Format::Protobuf, text)
+    };
+    let with_enum = |values: &str| protobuf(&format!("enum E {{ {values} }} E e = 2;"));
+    let with_default = json!({"type": "integer", "default": 3});
+    let dated = json!({"type": "string", "format": "date"});
+    let day = r#"{"id":1,"t":"2020-01-01"}"#;
+    let message = "\0\x08\x01";
+    for (old, new, payload, keeps_row) in [
+        (json(Value::Null), json(with_default), r#"{"id":1}"#, true),
+        (json(Value::Null), json(dated.clone()), day, false),
+        (json(json!({"type": "string"})), json(dated), day, false),
+        (
+            protobuf(""),
+            protobuf("repeated int32 r = 2;"),
+            message,
+            true,
+        ),
+        (
+            with_enum("A = 0;"),
+            with_enum("A = 0; B = 1;"),
+            message,
+            true,
+        ),
+        (with_enum("A = 0;"), with_enum("B = 0;"), message, false),
+    ] {
+        let node = Node::start(&[STATE])?;
+        for ((format, text), value) in [(old, "old"), (new, "new")] {
+            let id = node.register("t-key", format, &text)?.0;
+            node.put(
+                0,
+                [&SchemaId::prefix(id), payload.as_bytes()].concat(),
+                value,
+            )?;
+        }
+        match keeps_row {
+            true => drop(node.has("new")?),
+            false => node.reports("may decode to other values")?,
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn a_large_integer_that_becomes_a_double_is_reported() -> Result<()> {
+    let node = Node::start(&[STATE])?;
+    for (of, number) in [("long", (1_i64 << 53) + 1), ("double", 1)] {
+        let schema = node.avro("t-value", json!([field("n", of)]))?;
+        node.put(0, of, schema.of(json!({"n": number})))?;
+    }
+    node.reports("column n has another type")
+}
+
+#[test]
 fn an_unsigned_number_that_gets_wider_stays_one_column() -> Result<()> {
     let node = Node::start(&[STATE])?;
     for of in ["uint32", "uint64"] {

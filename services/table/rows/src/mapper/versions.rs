@@ -7,7 +7,7 @@ use ottla_protocol::schema_id::Part;
 use ottla_schema::typed::{Cell, Datum, Identity, Member, Primitive, Shape};
 
 use super::{Content, MAX_PLANS, Mapper};
-use crate::debezium::{Event, Typed, is_placeholder, lacks_placeholder};
+use crate::debezium::{Event, Typed, is_placeholder};
 use crate::history::{History, Mappings};
 use crate::scanner::fields_of;
 use crate::timeline::{Feed, Mapping, Timeline, Version};
@@ -232,10 +232,11 @@ impl Mapper<'_> {
                     .extend(name.map(|it| (Doubt::new(it, cause), time_ms)));
             };
             if self.values.get(slot) == Cell::Null
-                && lacks_placeholder(&field.shape)
+                && matches!(field.shape, Shape::List(_))
                 && event.is_some_and(|it| it.omits_unchanged(&self.values))
             {
-                // The time 0 lets one confirmation cover all later updates.
+                // Many types of arrays have no placeholder, and the schema does not tell which.
+                // The time 0 lets one confirmation cover later updates.
                 note(Cause::MaybeUnchanged, 0);
             }
             if !is_placeholder(self.values.get(slot), &self.values) {
@@ -274,6 +275,7 @@ impl Mapper<'_> {
                 .extend(names.map(|it| (Doubt::new(it, Cause::Undeclared), input.timestamp_ms)));
         }
         for (member, feed) in mapping.members.iter().zip(&mapping.feeds) {
+            let mut is_rounded = false;
             let cell = match feed {
                 Feed::Field(index) => Some(values.member(row, *index)),
                 Feed::Constant(_) if values.has_undeclared(&member.name) => {
@@ -287,10 +289,12 @@ impl Mapper<'_> {
                 Feed::Cast(index) => {
                     let datum =
                         Datum::of(&fields[*index].shape, values.member(row, *index), values);
+                    is_rounded = member.shape == Shape::Primitive(Primitive::Double)
+                        && matches!(datum, Datum::Number(it, 0) if it as f64 as i128 != it);
                     datum.put(&member.shape, values)
                 }
             };
-            if cell.is_none() {
+            if cell.is_none() || is_rounded {
                 self.doubts.push((
                     Doubt::new(&member.name, Cause::TypeChanged),
                     input.timestamp_ms,

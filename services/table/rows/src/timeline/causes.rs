@@ -1,12 +1,10 @@
 //! Finds what the schemas before and after a migration leave open about a column. A name does not
 //! prove that two columns are the same, because a migration can give it to another one.
 
-use ottla_schema::typed::Member;
-
 use super::{Step, Version};
 use crate::Cause;
 use crate::debezium::is_computed;
-use crate::shapes::is_widening;
+use crate::shapes::{is_widening, keeps_meaning};
 
 pub(super) struct Migration<'a> {
     pub(super) older: &'a Version,
@@ -80,21 +78,4 @@ impl Migration<'_> {
         };
         fits(dropped, index) && following.try_fold(dropped, place).is_some()
     }
-}
-
-/// Whether the logical type is the same, or only has more digits of a second or more values.
-fn keeps_meaning(before: &Member, after: &Member) -> bool {
-    let [before, after] = [before, after].map(|it| it.logical.as_deref().unwrap_or_default());
-    if let Some((old, new)) = before.split_once('=').zip(after.split_once('=')) {
-        return old.0 == new.0
-            && old
-                .1
-                .split(',')
-                .all(|value| new.1.split(',').any(|it| it == value));
-    }
-    let finer = |name: &str| before.strip_prefix("io.debezium.time.") == Some(name);
-    before == after
-        || after
-            .strip_prefix("io.debezium.time.Micro")
-            .is_some_and(finer)
 }

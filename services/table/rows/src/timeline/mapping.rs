@@ -8,7 +8,7 @@ use super::Timeline;
 use super::causes::Migration;
 use crate::columns::{can_share_column, names};
 use crate::debezium::is_computed;
-use crate::shapes::{is_widening, widened};
+use crate::shapes::{is_widening, keeps_meaning, widened};
 use crate::{Cause, Doubt, Order};
 
 /// The identity of a database column that takes the name `key` from the record's key.
@@ -122,6 +122,7 @@ impl Timeline {
                 let earlier = new.index_of(&after.name).and_then(|it| step[it]);
                 earlier.map_or(after, |it| &old.fields[it]).name == before.name
                     && is_widening(&before.shape, &after.shape)
+                    && keeps_meaning(before, after)
             };
             (&old.key_name, old.key.len()) != (&new.key_name, new.key.len())
                 || !old.key.iter().zip(&new.key).all(is_kept)
