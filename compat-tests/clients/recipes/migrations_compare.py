@@ -96,7 +96,9 @@ def compare(cluster: Cluster, database: Postgres, table: Table) -> Differences:
     verified = single(cluster.ottla("table", "verify", table.topic))
     # Nothing is compared if the last event of every row has a placeholder.
     sound = ["equal", "equal where compared", "nothing compared"]
-    verdicts = ["may differ"] if found else ["may differ", *sound]
+    # The events of an unstated default look like those of any added column, which is only named.
+    is_evident = any(table.excuses[column].cause != "unstated default" for column in found)
+    verdicts = ["may differ"] if is_evident else ["may differ", *sound]
     assert verified["verdict"] in verdicts, f"{list(found)} differ, and verify says {verified}"
     if found:
         health = cluster.run("cluster", "health").stderr

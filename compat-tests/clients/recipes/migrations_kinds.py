@@ -37,8 +37,9 @@ def add_with_constant(table: Table) -> None:
 def add_with_function(table: Table) -> None:
     functions = [("timestamptz", "now()"), ("uuid", "gen_random_uuid()"), ("text", "md5('a')")]
     name = table.new_name()
-    table.excuse(name, "computed default", table.keys)
-    alter(table, table.add(name, *table.random.choice(functions)))
+    kind, function = table.random.choice(functions)
+    table.excuse(name, "unstated default" if kind == "text" else "computed default", table.keys)
+    alter(table, table.add(name, kind, function))
 
 
 def drop(table: Table, column: Column) -> None:
