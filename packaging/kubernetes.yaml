@@ -7,7 +7,8 @@ metadata:
   name: ottla
 spec:
   clusterIP: None
-  # Brokers must find each other before any of them is ready.
+  # Brokers must find each other before any of them is ready, and clients must reach a broker that
+  # leads some partitions while it is catching up on others.
   publishNotReadyAddresses: true
   selector: { app.kubernetes.io/name: ottla }
   ports:
@@ -33,7 +34,7 @@ spec:
   replicas: 3
   # Start the pods in parallel: the first one cannot become ready without the others.
   podManagementPolicy: Parallel
-  # Time for a broker to catch up before a rolling update stops the next one.
+  # A rolling update waits this long after a broker has caught up, before it stops the next one.
   minReadySeconds: 30
   selector:
     matchLabels: { app.kubernetes.io/name: ottla }
@@ -42,8 +43,9 @@ spec:
       labels: { app.kubernetes.io/name: ottla }
       annotations: { prometheus.io/scrape: "true", prometheus.io/port: "8080" }
     spec:
-      # On SIGTERM a broker transfers its partition leadership, then closes its logs.
-      terminationGracePeriodSeconds: 60
+      # The preStop hook may use half of this time. Then the broker gets SIGTERM, transfers its
+      # partition leadership and closes its logs.
+      terminationGracePeriodSeconds: 120
       automountServiceAccountToken: false
       # The variables of a service called kafka-something would be read as configuration.
       enableServiceLinks: false
@@ -104,10 +106,29 @@ spec:
             httpGet: { path: /live, port: http }
             timeoutSeconds: 5
             failureThreshold: 6
+          # The disruption budget counts ready pods, so a pod is ready only once it has caught up.
           readinessProbe:
-            httpGet: { path: /ready, port: http }
+            httpGet: { path: "/ready?in_sync=true", port: http }
             periodSeconds: 5
             timeoutSeconds: 5
+          lifecycle:
+            preStop:
+              exec:
+                command:
+                  - timeout
+                  - "60"
+                  - bash
+                  - -c
+                  - |
+                    export OTTLA_BOOTSTRAP=localhost:9092
+                    until ottla cluster can-stop "${POD_NAME##*-}" --timeout 5s; do
+                      # Exit code 3 means that the broker has been decommissioned.
+                      [ $? != 3 ] || break
+                      # A healthy cluster refuses because a topic has too few replicas, which
+                      # waiting cannot change.
+                      ottla cluster health --ignore-copies --timeout 5s &> /dev/null && break
+                      sleep 1
+                    done
           resources:
             requests: { cpu: 500m, memory: 512Mi }
           securityContext:

@@ -1,56 +1,33 @@
-"""The checks of the Helm chart, run by scripts/helm-check.
+"""Checks what the chart renders and refuses. It needs only Helm; scripts/helm-check runs it."""
 
-`Rendering` needs only Helm. `Pods` starts brokers with the rendered command, variables and files.
-It replaces host names, ports and mount points, so it checks nothing that Kubernetes itself does.
-"""
-
-import json
-import os
 import re
-import shutil
-import socket
-import subprocess
-import tempfile
-import time
 import unittest
-from http.client import HTTPConnection
-from pathlib import Path
-from typing import Any
 
-ROOT = Path(__file__).resolve().parents[2]
-CHART = ROOT / "packaging/helm/ottla"
-RELEASE, NAMESPACE = "events", "shop"
-HOST = f"{RELEASE}.{NAMESPACE}.svc"
-ZONE = "topology.kubernetes.io/zone"
+from chart import (
+    ADDITIONS,
+    CHART,
+    EVERYTHING,
+    HOST,
+    MANIFEST,
+    OPEN,
+    RELEASE,
+    ROOT,
+    SINGLE,
+    TLS,
+    VALID,
+    ZONE,
+    Failed,
+    Tree,
+    container_of,
+    helm,
+    keys_of,
+    parse,
+    pod_of,
+    render,
+    run,
+)
 
-Tree = dict[str, Any]
-
-SINGLE: Tree = {"replicas": 1, "controllers": 1}
-TLS: Tree = {"tls": {"secretName": "keys"}}
-EVERYTHING: Tree = {
-    "replicas": 7,
-    "controllers": 5,
-    "image": {"repository": "registry.example.com/ottla", "tag": "1", "pullSecrets": ["login"]},
-    "storage": {"size": "1Ti", "class": "fast"},
-    "resources": {"limits": {"cpu": 2, "memory": "4Gi"}},
-    "config": {
-        "log.retention.ms": 604800000,
-        "auto.create.topics.enable": False,
-        "min.insync.replicas": 3,
-        "ottla.http.hosts": "proxy.example.com",
-        "ssl.principal.mapping.rules": 'RULE:^CN=(\\w+)"?$/$1/,\nDEFAULT',
-    },
-    "env": [{"name": "RUST_LOG", "value": "info"}],
-    "tls": {"secretName": "keys", "keyStore": "both.pem", "clientAuth": "required"},
-    "rack": {"enabled": True},
-    "metrics": {"annotations": False, "serviceMonitor": {"enabled": True, "labels": {"a": "b"}}},
-    "disruptionBudget": False,
-    "antiAffinity": "required",
-    "nodeSelector": {"disk": "ssd"},
-    "tolerations": [{"key": "brokers", "operator": "Exists"}],
-    "readinessProbe": {"periodSeconds": 2},
-}
-VALID: list[Tree] = [{}, SINGLE, TLS, EVERYTHING, {"antiAffinity": "none", "resources": None}]
+CERTIFIED: Tree = TLS | {"external": {"enabled": True}}
 # Wrong values, each with a word that the refusal must contain.
 INVALID: list[tuple[Tree, str]] = [
     ({"replica": 5}, "replica"),
@@ -69,47 +46,22 @@ INVALID: list[tuple[Tree, str]] = [
     ({"config": {"log.retention.ms": 2**63 - 1}}, "log.retention.ms"),
     ({"config": {"broker.rack": "a"}, "rack": {"enabled": True}}, "broker.rack"),
     ({"metrics": {"serviceMonitor": {"interval": 30}}}, "interval"),
+    ({"external": {"enabled": True}}, "allowUnauthenticated"),
+    (TLS | {"external": {"enabled": True, "protocol": "PLAINTEXT"}}, "allowUnauthenticated"),
+    (CERTIFIED | {"config": {"listener.name.external.ssl.client.auth": "none"}}, "allowUnauth"),
+    (CERTIFIED | {"config": {"listener.security.protocol.map": "EXTERNAL:PLAINTEXT"}}, "EXTERNAL"),
+    (CERTIFIED | {"env": [{"name": "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP"}]}, "PROTOCOL_MAP"),
+    ({"external": OPEN | {"protocol": "SASL_SSL"}}, "tls.secretName"),
+    ({"external": OPEN | {"protocol": "SASL_PLAINTEXT"}}, "sasl.enabled.mechanisms"),
+    ({"external": OPEN | {"type": "LoadBalancer", "host": "example.com"}}, "external.host"),
+    ({"external": OPEN | {"host": "example.com:9092"}}, "host"),
+    ({"external": OPEN | {"sourceRanges": ["192.0.2.0/24"]}}, "LoadBalancer"),
+    ({"serviceAccount": {"annotations": {"a": "b"}}}, "serviceAccount.create"),
+    ({"podLabels": {"app.kubernetes.io/name": "kafka"}}, "podLabels"),
+    ({"extraVolumes": [{"name": "data"}]}, "extraVolumes"),
+    ({"removedVoters": [2]}, "removedVoters has 2"),
+    ({"terminationGracePeriodSeconds": 1}, "terminationGracePeriodSeconds"),
 ]
-
-
-class Failed(AssertionError):
-    """A command exited with an error. The message has its output."""
-
-
-def run(*command: str | Path, given: str = "") -> str:
-    done = subprocess.run(
-        command, input=given, capture_output=True, text=True, timeout=120, check=False
-    )
-    if done.returncode != 0:
-        raise Failed(done.stdout + done.stderr)
-    return done.stdout
-
-
-def helm(values: Tree, *arguments: str | Path) -> str:
-    options = ["--namespace", NAMESPACE, "--values", "-"]
-    return run(os.environ["HELM"], *arguments, *options, given=json.dumps(values))
-
-
-def render(values: Tree) -> Tree:
-    """Returns the chart's objects by kind."""
-    documents = helm(values, "template", RELEASE, CHART).split("---\n")[1:]
-    # Python has no YAML parser of its own, so a chart of one line converts the documents to JSON.
-    with tempfile.TemporaryDirectory() as folder:
-        Path(folder, "Chart.yaml").write_text("{apiVersion: v2, name: json, version: 1.0.0}")
-        Path(folder, "templates").mkdir()
-        template = "{{ range .Values.documents }}\n---\n{{ fromYaml . | toJson }}{{ end }}"
-        Path(folder, "templates/all.yaml").write_text(template)
-        lines = helm({"documents": documents}, "template", folder).splitlines()
-    return {one["kind"]: one for one in (json.loads(it) for it in lines if it.startswith("{"))}
-
-
-def pod_of(objects: Tree) -> Any:
-    return objects["StatefulSet"]["spec"]["template"]
-
-
-def keys_of(objects: Tree) -> dict[str, str]:
-    lines = objects["ConfigMap"]["data"]["server.properties"].splitlines()
-    return dict(line.split("=", 1) for line in lines)
 
 
 class Rendering(unittest.TestCase):
@@ -198,151 +150,59 @@ class Rendering(unittest.TestCase):
         self.assertEqual(keys["auto.create.topics.enable"], "false")
         self.assertEqual(keys["min.insync.replicas"], "3")
 
+    def test_accounts_annotations_and_volumes_reach_their_objects(self) -> None:
+        helm(TLS | ADDITIONS, "lint", "--strict", CHART)
+        objects = render(TLS | ADDITIONS)
+        pod, account = pod_of(objects), objects["ServiceAccount"]["metadata"]
+        self.assertEqual(pod["spec"]["serviceAccountName"], account["name"])
+        self.assertEqual(account["annotations"], ADDITIONS["serviceAccount"]["annotations"])
+        self.assertEqual(pod["metadata"]["labels"]["team"], "data")
+        self.assertNotIn("team", objects["StatefulSet"]["spec"]["selector"]["matchLabels"])
+        self.assertEqual(pod["metadata"]["annotations"]["prometheus.io/port"], "15020")
+        service = objects["Service"]["metadata"]
+        self.assertEqual(service["annotations"], ADDITIONS["serviceAnnotations"])
+        self.assertIn(ADDITIONS["extraVolumes"][0], pod["spec"]["volumes"])
+        self.assertIn(ADDITIONS["extraVolumeMounts"][0], container_of(objects)["volumeMounts"])
+        objects = render({"serviceAccount": {"name": "existing"}})
+        self.assertEqual(pod_of(objects)["spec"]["serviceAccountName"], "existing")
+        self.assertNotIn("ServiceAccount", objects)
 
-def free_ports(count: int) -> list[int]:
-    """Returns ports below those that the kernel gives to outgoing connections."""
-    found = []
-    for port in range(31000, 32000):
-        with socket.socket() as probe:
-            try:
-                probe.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-        found.append(port)
-        if len(found) == count:
-            return found
-    raise AssertionError("too few ports are free")
+    def test_each_pod_has_a_load_balancer_for_the_external_port_alone(self) -> None:
+        objects = render(TLS | ADDITIONS | {"replicas": 4})
+        self.assertEqual(pod_of(objects), pod_of(render(TLS | ADDITIONS)))
+        for number in range(4):
+            service = objects[f"{RELEASE}-{number}-ext"]
+            spec, pod = service["spec"], f"{RELEASE}-{number}"
+            self.assertEqual(service["metadata"]["annotations"], {"example.com/pod": str(number)})
+            self.assertEqual(spec["selector"]["statefulset.kubernetes.io/pod-name"], pod)
+            self.assertEqual(spec["ports"], [{"name": "external", "port": 9095}])
+            self.assertEqual(spec["loadBalancerSourceRanges"], ["192.0.2.0/24"])
 
+    def test_a_pod_advertises_its_external_address(self) -> None:
+        for external, address in [
+            (ADDITIONS["external"], "kafka-12.example.com:9095"),
+            (OPEN, "[2001:db8::1]:30104"),
+            (OPEN | {"host": "example.com", "firstNodePort": 31000}, "example.com:31012"),
+        ]:
+            script = container_of(render(TLS | {"external": external}))["command"][-1]
+            script = script.replace("/etc/kafka/docker/run", 'echo "$KAFKA_ADVERTISED_LISTENERS"')
+            printed = run("env", "POD_NAME=a-12", "NODE_IP=2001:db8::1", "bash", "-c", script)
+            self.assertIn(f",EXTERNAL://{address}\n", printed)
 
-class Pods(unittest.TestCase):
-    def setUp(self) -> None:
-        self.folder = Path(tempfile.mkdtemp())
-        self.addCleanup(shutil.rmtree, self.folder)
-        self.binary = self.folder / "ottla"
-        self.binary.symlink_to(os.environ["OTTLA_BIN"])
-        free = iter(free_ports(16))
-        # For each pod, the loopback ports that stand in for its own.
-        self.ports = [{port: next(free) for port in (9092, 9093, 9094, 8080)} for _ in range(4)]
-        self.client = ["-b", f"127.0.0.1:{self.ports[0][9092]}", "--timeout", "30s"]
-        self.secret = self.folder / "secret"
-        self.secret.mkdir()
-        key, certificate = self.secret / "tls.key", self.secret / "tls.crt"
-        request = "req -x509 -newkey rsa:2048 -nodes -subj /CN=ottla"
-        options = f"{request} -addext subjectAltName=IP:127.0.0.1".split()
-        run("openssl", *options, "-keyout", key, "-out", certificate)
-        shutil.copy(certificate, self.secret / "ca.crt")
-        (self.secret / "both.pem").write_text(key.read_text() + certificate.read_text())
+    def test_unready_pods_are_reachable_and_the_hook_has_half_the_grace_period(self) -> None:
+        for objects in [render({}), render(TLS | ADDITIONS), parse(MANIFEST.read_text())]:
+            container = container_of(objects)
+            self.assertEqual(container["readinessProbe"]["httpGet"]["path"], "/ready?in_sync=true")
+            services = [one["spec"] for one in objects.values() if one["kind"] == "Service"]
+            self.assertEqual({one["publishNotReadyAddresses"] for one in services}, {True})
+            half = pod_of(objects)["spec"]["terminationGracePeriodSeconds"] // 2
+            hook = container["lifecycle"]["preStop"]["exec"]["command"]
+            self.assertEqual(hook[:2], ["timeout", str(half)])
 
-    def localize(self, text: str, number: int) -> str:
-        """Replaces the addresses and paths that pod `number` sees with those of this test."""
-        for other, ports in enumerate(self.ports):
-            for port, local in ports.items():
-                text = text.replace(f"{RELEASE}-{other}.{HOST}:{port}", f"127.0.0.1:{local}")
-        for port, local in self.ports[number].items():
-            text = re.sub(rf"//:{port}\b", f"//127.0.0.1:{local}", text)
-        text = text.replace("/var/lib/ottla", f"{self.folder}/{number}")
-        text = text.replace("/etc/ottla/tls", str(self.secret))
-        text = text.replace("/etc/kafka/docker/run", f"bash '{ROOT}/docker/run'")
-        self.assertNotIn(HOST, text, "this is no address of a pod")
-        return text
-
-    def start(self, objects: Tree, number: int, zone: str) -> subprocess.Popen[bytes]:
-        container, name = pod_of(objects)["spec"]["containers"][0], f"{RELEASE}-{number}"
-        file = self.folder / f"{number}.properties"
-        file.write_text(self.localize(objects["ConfigMap"]["data"]["server.properties"], number))
-        fields = {"metadata.name": name, f"metadata.labels['{ZONE}']": zone}
-        variables = {"PATH": f"{self.folder}:{os.environ['PATH']}", "OTTLA_CONFIG": str(file)}
-        for one in container["env"]:
-            value = one.get("value") or fields[one["valueFrom"]["fieldRef"]["fieldPath"]]
-            variables[one["name"]] = self.localize(value.replace("$(POD_NAME)", name), number)
-        command = [self.localize(word, number) for word in container["command"]]
-        with (self.folder / f"{number}.log").open("w") as log:
-            process = subprocess.Popen(command, env=variables, stdout=log, stderr=log)
-        self.addCleanup(process.wait)
-        self.addCleanup(process.kill)
-        return process
-
-    def get(self, number: int, path: str) -> tuple[int | None, str]:
-        connection = HTTPConnection("127.0.0.1", self.ports[number][8080], timeout=10)
-        try:
-            connection.request("GET", path)
-            response = connection.getresponse()
-            return response.status, response.read().decode()
-        except OSError:
-            return None, ""
-        finally:
-            connection.close()
-
-    def start_all(self, values: Tree) -> None:
-        objects = render(values)
-        container = pod_of(objects)["spec"]["containers"][0]
-        paths = [container[it]["httpGet"]["path"] for it in ("livenessProbe", "readinessProbe")]
-        numbers = range(objects["StatefulSet"]["spec"]["replicas"])
-        processes = [self.start(objects, number, f"zone-{number % 3}") for number in numbers]
-        deadline = time.monotonic() + 120
-        for number, process in enumerate(processes):
-            while any(self.get(number, path)[0] != 200 for path in [*paths, "/metrics"]):
-                if process.poll() is not None or time.monotonic() > deadline:
-                    self.fail((self.folder / f"{number}.log").read_text())
-                time.sleep(0.2)
-
-    def ottla(self, command: str) -> str:
-        return run(self.binary, *command.split(), *self.client)
-
-    def check_records(self, replicas: int) -> None:
-        self.ottla(f"topic create orders --replication-factor {replicas}")
-        self.ottla("produce orders one")
-        self.ottla("produce orders two --transactional-id till")
-        self.assertEqual(self.ottla("consume orders --group shop -n 2"), "one\ntwo\n")
-
-    def use_tls(self) -> None:
-        self.client += ["-X", "security.protocol=SSL"]
-        self.client += ["-X", f"ssl.ca.location={self.secret}/ca.crt"]
-
-    def test_the_broker_uses_every_rendered_key(self) -> None:
-        for values in VALID:
-            file = self.folder / "server.properties"
-            text = render(values)["ConfigMap"]["data"]["server.properties"]
-            text += "node.id=0\nprocess.roles=broker,controller\n"
-            file.write_text(text.replace("/etc/ottla/tls", str(self.secret)))
-            lines = run(self.binary, "config", "check", file, "-o", "ndjson").splitlines()
-            rows = {row["key"]: row for row in map(json.loads, lines)}
-            self.assertEqual([row for row in rows.values() if row["verdict"] != "used"], [])
-            for key, value in values.get("config", {}).items():
-                if isinstance(value, str):
-                    self.assertEqual(rows[key]["value"], value)
-
-    def test_four_pods_are_brokers_in_their_racks_and_three_of_them_vote(self) -> None:
-        self.start_all({"replicas": 4, "rack": {"enabled": True}})
-        self.check_records(4)
-        brokers = json.loads(self.ottla("cluster describe -o json"))["brokers"]
-        racks = {broker["broker"]: broker["rack"] for broker in brokers}
-        self.assertEqual(racks, {0: "zone-0", 1: "zone-1", 2: "zone-2", 3: "zone-0"})
-        observers = [n for n in range(4) if 'state="observer"} 1' in self.get(n, "/metrics")[1]]
-        self.assertEqual(observers, [3])
-
-    def test_a_pod_without_the_rack_label_says_so(self) -> None:
-        process = self.start(render({"rack": {"enabled": True}}), 0, zone="")
-        self.assertEqual(process.wait(60), 1)
-        self.assertIn(f"no label {ZONE}", (self.folder / "0.log").read_text())
-
-    def test_one_pod_works_alone(self) -> None:
-        self.start_all(SINGLE)
-        self.check_records(1)
-
-    def test_four_pods_work_with_tls(self) -> None:
-        self.start_all(TLS | {"replicas": 4})
-        self.use_tls()
-        self.check_records(4)
-        self.assertEqual(self.get(0, "/admin/topics")[0], 401)
-
-    def test_clients_can_be_required_to_have_a_certificate(self) -> None:
-        self.start_all(SINGLE | {"tls": EVERYTHING["tls"]})
-        self.use_tls()
-        with self.assertRaisesRegex(Failed, "(?i)certificate"):
-            self.ottla("topic list")
-        self.client += ["-X", f"ssl.keystore.location={self.secret}/both.pem"]
-        self.check_records(1)
+    def test_values_that_an_older_release_lacks_have_the_same_defaults(self) -> None:
+        self.assertEqual(render(dict.fromkeys(ADDITIONS)), render({}))
+        absent = dict.fromkeys([*ADDITIONS["external"], "firstNodePort", "protocol"])
+        self.assertEqual(render({"external": absent | OPEN}), render({"external": OPEN}))
 
 
 if __name__ == "__main__":

@@ -6,6 +6,10 @@ replicas: 3
 # are only brokers, so `replicas` never changes the voters. A single pod needs `controllers: 1`.
 controllers: 3
 
+# An upgrade that lowers `controllers` is refused unless this lists the nodes that lose their vote.
+# Run `ottla cluster voter remove ID` for each of them first; the chart cannot check that you did.
+removedVoters: []
+
 image:
   # Built from docker/Dockerfile and loaded into the nodes, or pushed to your own registry.
   repository: ottla
@@ -47,6 +51,47 @@ tls:
   # Whether clients need a certificate: none, requested or required. Nodes always need one.
   clientAuth: none
 
+# A listener for clients outside Kubernetes, with a service RELEASE-ORDINAL-ext for each pod. In
+# `host` and `annotations`, {id} stands for the pod's ordinal.
+external:
+  enabled: false
+  # NodePort, or LoadBalancer with the port 9095.
+  type: NodePort
+  # The host that a pod advertises, such as kafka-{id}.example.com. Load balancers need it. If it is
+  # empty, a pod advertises the IP address of its node. With TLS, the certificate must name it.
+  host: ""
+  # A pod's node port is this plus its ordinal.
+  firstNodePort: 30092
+  # SSL, SASL_SSL, SASL_PLAINTEXT or PLAINTEXT. The default is SSL with tls.secretName, and
+  # PLAINTEXT without. SSL requires client certificates, and SASL needs sasl.enabled.mechanisms.
+  protocol: ""
+  # This permits PLAINTEXT, and makes SSL follow tls.clientAuth. Without an authorizer, everybody
+  # who reaches the port can then read and delete all data.
+  allowUnauthenticated: false
+  annotations: {}
+  # The services' externalTrafficPolicy. Local keeps the clients' addresses, but a node port then
+  # works only on the pod's own node.
+  trafficPolicy: ""
+  # The networks that the load balancers admit, such as 192.0.2.0/24. The default is all.
+  sourceRanges: []
+  loadBalancerClass: ""
+
+# The pods' account, to which a cloud can attach a role for S3. It needs no rights in Kubernetes.
+serviceAccount:
+  create: false
+  # If this is empty, a created account has the release's name, and otherwise pods use `default`.
+  name: ""
+  annotations: {}
+
+podLabels: {}
+podAnnotations: {}
+# The annotations of the headless service.
+serviceAnnotations: {}
+
+# More volumes and their mounts, in Kubernetes' format. The names data, config and tls are taken.
+extraVolumes: []
+extraVolumeMounts: []
+
 rack:
   # Spreads the pods over zones, and sets broker.rack to the value of `label` on the pod. Kubernetes
   # copies the zone label from the node to the pod from version 1.35 on. A pod without the label
@@ -71,8 +116,11 @@ antiAffinity: preferred
 nodeSelector: {}
 tolerations: []
 
-# Time for a broker to catch up before a rolling update stops the next one.
+# A rolling update waits this long after a broker has caught up, before it stops the next one.
 minReadySeconds: 30
+
+# A pod that is told to stop waits for `ottla cluster can-stop` for at most half of this time.
+terminationGracePeriodSeconds: 120
 
 livenessProbe: { periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6 }
 readinessProbe: { periodSeconds: 5, timeoutSeconds: 5, failureThreshold: 3 }

@@ -9,6 +9,12 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{ .Release.Name }}.{{ .Release.Namespace }}.svc
 {{- end }}
 
+{{/* The name is never empty: Kubernetes keeps the former account if an upgrade omits it. */}}
+{{- define "ottla.serviceAccount" -}}
+{{- $account := .Values.serviceAccount | default dict }}
+{{- $account.name | default (empty $account.create | ternary "default" .Release.Name) }}
+{{- end }}
+
 {{/* The rules that values.schema.json cannot express, or not with a useful message. */}}
 {{- define "ottla.validate" -}}
 {{- if not (regexMatch "^[a-z][a-z0-9-]{0,51}$" .Release.Name) }}
@@ -33,6 +39,21 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
     {{- fail (printf "config may not have %s, because the chart decides it" $key) }}
   {{- end }}
 {{- end }}
+{{- range $key, $_ := include "ottla.labels" . | fromYaml }}
+  {{- if hasKey ($.Values.podLabels | default dict) $key }}
+    {{- fail (printf "podLabels may not have %s, because it selects the pods" $key) }}
+  {{- end }}
+{{- end }}
+{{- range .Values.extraVolumes }}
+  {{- if has .name (list "data" "config" "tls") }}
+    {{- fail (printf "extraVolumes may not have the name %s, because the chart uses it" .name) }}
+  {{- end }}
+{{- end }}
+{{- if and (.Values.serviceAccount).annotations (not (.Values.serviceAccount).create) }}
+  {{- fail "serviceAccount.annotations needs serviceAccount.create=true" }}
+{{- end }}
+{{- include "ottla.validateExternal" . }}
+{{- include "ottla.validateVoters" . }}
 {{- end }}
 
 {{/*
@@ -69,10 +90,20 @@ The configuration that all pods share. It does not depend on `replicas`, so scal
 {{- if $tls.keyStore }}
   {{- $_ := set $keys "ssl.keystore.location" (print "/etc/ottla/tls/" $tls.keyStore) }}
 {{- end }}
+{{- $external := include "ottla.external" . | fromYaml }}
+{{- if and $external.enabled (eq $external.protocol "SSL") }}
+  {{- $auth := empty $external.allowUnauthenticated | ternary "required" $tls.clientAuth }}
+  {{- $_ := set $keys "listener.name.external.ssl.client.auth" $auth }}
+{{- end }}
 {{- range $key, $value := .Values.config }}
   {{- if not (kindIs "invalid" $value) }}
     {{- $_ := set $keys $key $value }}
   {{- end }}
+{{- end }}
+{{- if $external.enabled }}
+  {{- $map := "listener.security.protocol.map" }}
+  {{- $_ := set $keys $map (print (get $keys $map) ",EXTERNAL:" $external.protocol) }}
+  {{- $_ = set $keys "listeners" (print $keys.listeners ",EXTERNAL://:9095") }}
 {{- end }}
 {{- if and $tls.secretName (not $tls.keyStore) }}
   {{- $providers := list (get $keys "config.providers") "tls" | compact | join "," }}

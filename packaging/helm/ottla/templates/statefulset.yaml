@@ -1,6 +1,8 @@
 {{- include "ottla.validate" . -}}
 {{- $host := include "ottla.host" . -}}
 {{- $short := trimSuffix ".svc" $host -}}
+{{- $external := include "ottla.external" . | fromYaml -}}
+{{- $grace := .Values.terminationGracePeriodSeconds | default 120 | int -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -18,16 +20,25 @@ spec:
   template:
     metadata:
       labels: {{- include "ottla.labels" . | nindent 8 }}
+        {{- with .Values.podLabels }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       annotations:
         # A broker reads its configuration at the start, so a change must restart the pods.
         checksum/config: {{ include "ottla.properties" . | sha256sum | quote }}
+        {{- $annotations := omit (.Values.podAnnotations | default dict) "checksum/config" }}
         {{- if .Values.metrics.annotations }}
-        prometheus.io/scrape: "true"
-        prometheus.io/port: "8080"
+        {{- $_ := dict "prometheus.io/scrape" "true" "prometheus.io/port" "8080"
+          | merge $annotations }}
+        {{- end }}
+        {{- with $annotations }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
-      # On SIGTERM a broker transfers its partition leadership, then closes its logs.
-      terminationGracePeriodSeconds: 60
+      # The preStop hook may use half of this time. Then the broker gets SIGTERM, transfers its
+      # partition leadership and closes its logs.
+      terminationGracePeriodSeconds: {{ $grace }}
+      serviceAccountName: {{ include "ottla.serviceAccount" . | quote }}
       automountServiceAccountToken: false
       # The variables of a service called kafka-something would be read as configuration.
       enableServiceLinks: false
@@ -86,6 +97,7 @@ spec:
             - bash
             - -c
             - |
+              {{- /* ottla.validateVoters reads the number after -lt in the installed release. */}}
               export KAFKA_NODE_ID="${POD_NAME##*-}" KAFKA_PROCESS_ROLES=broker
               if [ "$KAFKA_NODE_ID" -lt {{ int .Values.controllers }} ]; then
                 KAFKA_PROCESS_ROLES=broker,controller
@@ -95,6 +107,9 @@ spec:
                 echo "rack.enabled is set, but the pod has no label {{ .Values.rack.label }}" >&2
                 exit 1
               fi
+              {{- end }}
+              {{- if $external.enabled }}
+              {{- include "ottla.advertiseExternal" $external | trim | nindent 14 }}
               {{- end }}
               exec /etc/kafka/docker/run
           env:
@@ -112,6 +127,10 @@ spec:
                 fieldRef:
                   fieldPath: metadata.labels['{{ .Values.rack.label }}']
             {{- end }}
+            {{- if and $external.enabled (not $external.host) }}
+            - name: NODE_IP
+              valueFrom: { fieldRef: { fieldPath: status.hostIP } }
+            {{- end }}
             {{- with .Values.env }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -120,17 +139,32 @@ spec:
             - { name: controller, containerPort: 9093 }
             - { name: brokers, containerPort: 9094 }
             - { name: http, containerPort: 8080 }
+            {{- if $external.enabled }}
+            - { name: external, containerPort: 9095 }
+            {{- end }}
           # Do not use /ready here: a long log recovery would be killed and restarted forever.
           livenessProbe:
             httpGet: { path: /live, port: http }
             {{- with .Values.livenessProbe }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
+          # The disruption budget counts ready pods, so a pod is ready only once it has caught up.
           readinessProbe:
-            httpGet: { path: /ready, port: http }
+            httpGet: { path: "/ready?in_sync=true", port: http }
             {{- with .Values.readinessProbe }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
+          lifecycle:
+            preStop:
+              exec:
+                command:
+                  - timeout
+                  - {{ div $grace 2 | quote }}
+                  - bash
+                  - -c
+                  - |
+                    address=$POD_NAME.{{ $host }}:9094
+                    {{- .Files.Get "files/pre-stop.sh" | trim | nindent 20 }}
           {{- with .Values.resources }}
           resources: {{- toYaml . | nindent 12 }}
           {{- end }}
@@ -144,6 +178,9 @@ spec:
             {{- if .Values.tls.secretName }}
             - { name: tls, mountPath: /etc/ottla/tls, readOnly: true }
             {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       volumes:
         - name: config
           configMap:
@@ -152,6 +189,9 @@ spec:
         - name: tls
           secret:
             secretName: {{ quote . }}
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
   volumeClaimTemplates:
     - metadata:
