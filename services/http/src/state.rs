@@ -3,6 +3,7 @@
 mod registry;
 
 use std::net::SocketAddr;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -64,6 +65,8 @@ pub struct NodeParts {
 pub(crate) struct Node {
     pub(crate) config: Arc<Config>,
     pub(crate) readiness: Arc<Readiness>,
+    /// Whether `/ready?in_sync=true` has passed.
+    pub(crate) has_rejoined: AtomicBool,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) protocol_mismatch: MismatchLog,
     pub(crate) connections: Permits<CONNECTIONS_MAX>,
@@ -87,6 +90,7 @@ impl Node {
         Arc::new_cyclic(|node| Node {
             config: Arc::clone(&parts.config),
             readiness: Arc::clone(&parts.readiness),
+            has_rejoined: AtomicBool::new(false),
             metrics: Arc::clone(&parts.metrics),
             protocol_mismatch: MismatchLog::default(),
             connections: Permits::default(),

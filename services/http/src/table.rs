@@ -520,7 +520,11 @@ pub(crate) const ROUTES: &[Route] = &[
              directory.",
         )
         .open()
-        .answers(&[(200, "clients are served"), (503, "the broker is starting or stopping")])
+        .query::<health::ReadyOptions>("")
+        .answers(&[
+            (200, "clients are served"),
+            (503, "the broker is starting or stopping, or `awaited_replicas` are not yet in sync"),
+        ])
         .prints(r#"{"log_dirs":[{..."state":"online"...}],"phase":"ready",..."status":"ready"}"#),
     route("GET", "/health", || get(health::health))
         .help(

@@ -1,17 +1,22 @@
 //! The health of this node, for probes and for operators. These routes never contact another node.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use axum::Json;
 use axum::http::StatusCode;
+use ottla_broker::broker::Broker;
 use ottla_broker::observe::{self, problems::problems};
+use ottla_controller::image::PartitionImage;
 use ottla_metrics::LogDirSample;
 use ottla_protocol::health::{self, Kind, Problem};
+use ottla_protocol::types::BrokerId;
 use ottla_replica::readiness::Phase;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::input::Query;
-use crate::state::NodeExtractor;
+use crate::state::{Node, NodeExtractor};
 
 /// The maximum number of partitions, brokers or files that a reason names.
 pub(super) const NAMED_MAX: usize = 10;
@@ -33,14 +38,28 @@ pub(crate) async fn live() -> Json<Value> {
     Json(json!({ "status": "live" }))
 }
 
+#[derive(Deserialize, JsonSchema)]
+pub(crate) struct ReadyOptions {
+    /// Also waits until the broker has rejoined its ISRs since it started. Partitions without a
+    /// leader and replicas that are being added do not count.
+    #[serde(default)]
+    in_sync: bool,
+}
+
 /// Returns 200 while Kafka clients are served. During startup and shutdown, returns 503 with the
 /// progress.
-pub(crate) async fn ready(node: NodeExtractor) -> (StatusCode, Json<Value>) {
+pub(crate) async fn ready(
+    node: NodeExtractor,
+    Query(options): Query<ReadyOptions>,
+) -> (StatusCode, Json<Value>) {
     let progress = node.readiness.progress();
     let is_ready = progress.phase == Phase::Ready;
     let broker = node.broker().ok().filter(|_| is_ready);
+    let asked = broker.as_ref().filter(|_| options.in_sync);
+    let awaited = asked.map(|broker| awaited_replicas(&node, broker));
+    let is_ready = is_ready && awaited.unwrap_or(0) == 0;
     let dirs = broker.map_or_else(Vec::new, |broker| observe::log_dirs(&broker));
-    let body = json!({
+    let mut body = json!({
         "status": if is_ready { "ready" } else { "not ready" },
         "phase": progress.phase,
         "recovery": {
@@ -50,7 +69,30 @@ pub(crate) async fn ready(node: NodeExtractor) -> (StatusCode, Json<Value>) {
         },
         "log_dirs": dirs.iter().map(log_dir).collect::<Vec<_>>(),
     });
+    if let Some(count) = awaited {
+        body["awaited_replicas"] = json!(count);
+    }
     (status_of(is_ready), Json(body))
+}
+
+/// Counts the replicas that have yet to rejoin their ISR. Once there are none, the count stays 0,
+/// because a broker that lags later must not be taken away from its clients.
+fn awaited_replicas(node: &Node, broker: &Broker) -> usize {
+    if node.has_rejoined.load(Relaxed) {
+        return 0;
+    }
+    let image = broker.metadata.image();
+    let partitions = image.topics.iter().flat_map(|it| it.partitions.iter());
+    let count = partitions.filter(|it| awaits(it, broker.node_id)).count();
+    node.has_rejoined.fetch_or(count == 0, Relaxed);
+    count
+}
+
+fn awaits(partition: &PartitionImage, broker: BrokerId) -> bool {
+    partition.leader != BrokerId::NONE
+        && partition.replicas.contains(&broker)
+        && !partition.isr.contains(&broker)
+        && !partition.adding.contains(&broker)
 }
 
 fn log_dir(dir: &LogDirSample) -> Value {
@@ -120,7 +162,31 @@ fn hide_topics(problem: &mut Problem) {
 
 #[cfg(test)]
 mod tests {
+    use ottla_controller::record::PartitionEpoch;
+    use ottla_protocol::types::LeaderEpoch;
+
     use super::*;
+
+    #[test]
+    fn only_an_established_replica_of_a_partition_with_a_leader_is_awaited() {
+        let mut partition = PartitionImage {
+            replicas: [1, 2, 3].map(BrokerId).to_vec(),
+            isr: vec![BrokerId(1)],
+            elr: Vec::new(),
+            adding: vec![BrokerId(3)],
+            removing: Vec::new(),
+            leader: BrokerId(1),
+            leader_epoch: LeaderEpoch(0),
+            partition_epoch: PartitionEpoch(0),
+            tier: None,
+            deleted_records: None,
+            truncation: None,
+        };
+        let awaited = [1, 2, 3, 4].map(|id| awaits(&partition, BrokerId(id)));
+        assert_eq!(awaited, [false, true, false, false]);
+        partition.leader = BrokerId::NONE;
+        assert!(!awaits(&partition, BrokerId(2)));
+    }
 
     #[test]
     fn without_a_login_partitions_are_counted_and_only_brokers_are_named() {
