@@ -15,6 +15,7 @@ step() {
 claim_target() {
     local owner="$CARGO_TARGET_DIR/built-from"
     mkdir -p "$CARGO_TARGET_DIR"
-    [ "$(cat "$owner" 2>/dev/null)" = "$PWD" ] || rm -rf "$CARGO_TARGET_DIR"/*/.fingerprint/ottla*
+    [ "$(cat "$owner" 2>/dev/null)" = "$PWD" ] ||
+        rm -rf "$CARGO_TARGET_DIR"/*/{,*/}.fingerprint/ottla*
     echo "$PWD" >"$owner"
 }

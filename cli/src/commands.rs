@@ -13,6 +13,7 @@ pub(crate) mod debug;
 pub(crate) mod dev;
 pub(crate) mod doctor;
 pub(crate) mod error;
+pub(crate) mod faults;
 pub(crate) mod group;
 pub(crate) mod install_scripts;
 pub(crate) mod link;

@@ -25,8 +25,8 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use arguments::ClientArgs;
 use commands::{
     acl, apply, backup, bench, cluster, completion, config, consume, debug, dev, doctor, error,
-    group, install_scripts, link, produce, profile, quota, schema, scripts, server, state, storage,
-    table, top, topic, transact, transaction, user,
+    faults, group, install_scripts, link, produce, profile, quota, schema, scripts, server, state,
+    storage, table, top, topic, transact, transaction, user,
 };
 use output::{OutputFormat, all_written, log_notice, log_verbatim};
 use registry::decoding::all_decoded;
@@ -48,6 +48,8 @@ struct Cli {
 enum Command {
     /// Run a local broker without any configuration
     Dev(dev::DevArgs),
+    /// Inject faults into a running `ottla dev --faults`
+    Faults(faults::FaultsArgs),
     /// Run a broker from Kafka's server.properties
     Server(server::ServerArgs),
     /// Check configuration files
@@ -144,7 +146,8 @@ fn main() -> ExitCode {
 
 fn run(cli: Cli) -> Outcome {
     match cli.command {
-        Command::Dev(args) => dev::run(&args),
+        Command::Dev(args) => dev::run(&args, cli.client.output),
+        Command::Faults(args) => faults::run(&args, &cli.client),
         Command::Server(args) => server::run(&args),
         Command::Config(command) => config::run(&command, cli.client.output),
         Command::Topic(command) => topic::run(command, &cli.client),

@@ -193,8 +193,7 @@ impl Executor for ThreadExecutor {
 
 /// Lowers the CPU priority of the calling thread.
 pub(crate) fn lower_priority() {
-    // On Linux, "this process" means the calling thread.
-    if let Err(error) = rustix::process::setpriority_process(None, LOW_PRIORITY_NICENESS) {
+    if let Err(error) = ottla_os::set_thread_niceness(LOW_PRIORITY_NICENESS) {
         tracing::debug!(%error, "could not lower the priority of a background thread");
     }
 }

@@ -55,7 +55,7 @@ pub fn init_process(loaded: Loaded, output: Output) -> Result<Config, LoggingErr
     logging::init(config.log_format, &config.log_level, node_id, output)?;
     ottla_broker::observe::panics::install_hook(ottla_schema::is_catching_panics);
     if config.memory.is_short() {
-        ottla_storage::disk::map_large_allocations();
+        ottla_os::map_large_allocations();
     }
     for notice in &notices {
         if notice.is_warning() {
@@ -134,7 +134,7 @@ impl Node {
 
     /// Waits for a signal or a fatal error, and then shuts the node down.
     pub fn run_until_stopped(self, mut signals: Signals) -> Result<(), ShutdownError> {
-        let failure = signals.wait_or(self.running.failure());
+        let failure = signals.wait_or(self.running.failure()).ok();
         tracing::info!("the broker stops");
         drop(self.startup_job);
         drop(self.copies);

@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+use rustix::process;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -25,19 +26,22 @@ impl Signals {
         })
     }
 
-    /// Waits up to `timeout`, and returns whether a signal arrived.
-    pub fn wait_for(&mut self, timeout: Duration) -> bool {
+    /// Waits up to `timeout`, and returns the signal that arrived.
+    pub fn wait_for(&mut self, timeout: Duration) -> Option<process::Signal> {
         self.wait_or(async { tokio::time::sleep(timeout).await })
-            .is_none()
+            .err()
     }
 
-    /// Waits for `other`. Returns `None` if a signal arrives first.
-    pub(crate) fn wait_or<T>(&mut self, other: impl Future<Output = T>) -> Option<T> {
+    /// Waits for `other`. Returns the signal as an error if one arrives first.
+    pub(crate) fn wait_or<T>(
+        &mut self,
+        other: impl Future<Output = T>,
+    ) -> Result<T, process::Signal> {
         self.runtime.block_on(async {
             tokio::select! {
-                _ = self.interrupt.recv() => None,
-                _ = self.terminate.recv() => None,
-                result = other => Some(result),
+                _ = self.interrupt.recv() => Err(process::Signal::INT),
+                _ = self.terminate.recv() => Err(process::Signal::TERM),
+                result = other => Ok(result),
             }
         })
     }

@@ -1,7 +1,6 @@
 //! Notifies systemd that the broker is ready (`Type=notify`), with a single datagram.
 
 use std::io;
-use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
@@ -13,7 +12,7 @@ pub fn ready() {
     };
     let send = || -> io::Result<usize> {
         let address = match name.as_bytes().strip_prefix(b"@") {
-            Some(name) => SocketAddr::from_abstract_name(name)?,
+            Some(name) => ottla_os::abstract_socket_address(name)?,
             None => SocketAddr::from_pathname(&name)?,
         };
         UnixDatagram::unbound()?.send_to_addr(b"READY=1", &address)

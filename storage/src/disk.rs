@@ -51,7 +51,6 @@ pub use absent::AbsentDisk;
 pub use budget::Budget;
 pub use lock::{DirectoryLock, LockError};
 pub use memory::MemoryDisk;
-pub use mmap::{map_large_allocations, release_free_memory};
 pub use overlay::OverlayDisk;
 pub use real::RealDisk;
 

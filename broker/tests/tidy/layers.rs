@@ -38,9 +38,13 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("state", &["ottla-protocol"]),
     (
         "state/engine",
-        &["ottla-protocol", "ottla-state", "ottla-storage"],
+        &["ottla-os", "ottla-protocol", "ottla-state", "ottla-storage"],
     ),
     ("services/schema", &[]),
+    (
+        "services/faults",
+        &["ottla-client", "ottla-net", "ottla-protocol"],
+    ),
     (
         "services/archive",
         &[
@@ -92,7 +96,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "ottla-state",
         ],
     ),
-    ("storage", &["ottla-protocol"]),
+    ("storage", &["ottla-os", "ottla-protocol"]),
     ("coordinator", &["ottla-protocol"]),
     (
         "controller",
@@ -110,7 +114,12 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     (
         "libs/config",
-        &["ottla-security", "ottla-protocol", "ottla-coordinator"],
+        &[
+            "ottla-os",
+            "ottla-security",
+            "ottla-protocol",
+            "ottla-coordinator",
+        ],
     ),
     (
         "libs/metrics",
@@ -119,6 +128,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "replica",
         &[
+            "ottla-os",
             "ottla-protocol",
             "ottla-storage",
             "ottla-coordinator",
@@ -161,6 +171,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "services/http",
         &[
+            "ottla-os",
             "ottla-net",
             "ottla-table",
             "ottla-admin",
@@ -181,6 +192,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "services/host",
         &[
+            "ottla-os",
             "ottla-platform",
             "ottla-service",
             "ottla-store",
@@ -202,6 +214,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "server",
         &[
+            "ottla-os",
             "ottla-net",
             "ottla-host",
             "ottla-protocol",
@@ -221,6 +234,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "cli",
         &[
+            "ottla-os",
+            "ottla-faults",
             "ottla-net",
             "ottla-table",
             "ottla-admin",
@@ -294,6 +309,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     ("compat-tests", &["ottla-testkit"]),
     ("storage/rocksdb-sys", &[]),
+    ("storage/os", &[]),
 ];
 
 /// Third-party crates that each pure crate must not depend on.
@@ -462,8 +478,14 @@ pub(crate) const NAMES: &[NameRule] = &[
     NameRule {
         word: "unsafe",
         below: &[""],
-        home: &["storage/src/disk/mmap.rs"],
-        reason: "mapped memory is the only unsafe code",
+        home: &["storage/src/disk/mmap.rs", "storage/os/"],
+        reason: "mapped memory and system calls are the only unsafe code",
+    },
+    NameRule {
+        word: "target_os",
+        below: &[""],
+        home: &["storage/os/"],
+        reason: "ottla_os has the calls that differ between systems",
     },
     NameRule {
         word: "raft::",
@@ -498,6 +520,12 @@ pub(crate) const NAMES: &[NameRule] = &[
         below: &["cli/src"],
         home: &["cli/src/commands/server", "cli/src/commands/dev"],
         reason: "online commands speak the protocol, offline ones open the storage",
+    },
+    NameRule {
+        word: "ottla_faults",
+        below: &["cli/src"],
+        home: &["cli/src/commands/dev", "cli/src/commands/faults.rs"],
+        reason: "`ottla server` must have no way to inject faults",
     },
     NameRule {
         word: "ottla_",

@@ -3,7 +3,7 @@
 
 pub(super) mod at_start;
 mod difference;
-mod file;
+pub(super) mod file;
 
 use std::path::PathBuf;
 

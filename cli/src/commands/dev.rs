@@ -1,24 +1,36 @@
-//! `ottla dev`: starts one broker without configuration, for a first try and for development, or a
-//! local cluster (`cluster.rs`).
+//! `ottla dev`: starts one broker without configuration, for a first try, for development and for
+//! tests. With several brokers, a command, a seed or faults, this process supervises the brokers
+//! instead (`supervised.rs`).
 
+mod addresses;
+mod cleanup;
 mod cluster;
+mod command;
 mod demo;
+mod layout;
+mod seed;
+mod supervised;
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Instant;
 
 use clap::Args;
+use ottla_config::Notice;
 use ottla_config::load::Sources;
+use ottla_faults::Rule;
 use ottla_server::REGISTRY_KEY;
 use ottla_server::logging::Output;
 use ottla_server::node::{Node, log_dirs};
 use ottla_server::start::Storage;
+use rustix::process::{Signal, getpid, kill_process};
 
 use super::server::{PortFlags, refused, run_until_stopped, signals, start};
 use crate::fault::Outcome;
-use crate::output::log_notice;
+use crate::output::{OutputFormat, log_notice};
 use crate::profiles;
 use crate::tips::program;
+use addresses::Addresses;
 
 #[derive(Debug, Args)]
 pub(crate) struct DevArgs {
@@ -28,10 +40,11 @@ pub(crate) struct DevArgs {
     /// Keep all data in memory; it is lost on exit
     #[arg(long, conflicts_with = "data")]
     memory: bool,
-    /// Port for the Kafka protocol [default: 9092]
+    /// Port for the Kafka protocol; 0 takes a free one [default: 9092, or 0 with a command]
     #[arg(long)]
     port: Option<u16>,
-    /// HTTP port for the console, API, health and metrics [default: 8080]
+    /// HTTP port for the console, API, health and metrics [default: 8080, or 0 if --port is 0 and
+    /// there is a command, a cluster or -o json]
     #[arg(long)]
     http_port: Option<u16>,
     /// Port of the schema registry [default: 8081, or any free port if --port or --http-port is 0]
@@ -45,12 +58,32 @@ pub(crate) struct DevArgs {
     /// lags. Deleted topics can be undeleted for an hour
     #[arg(long)]
     demo: bool,
-    /// Run as one broker of a dev cluster, and exit when the parent process does
+    /// Load the topics, schemas, records and fault rules of this YAML file at the start
+    #[arg(long, value_name = "FILE")]
+    seed: Option<PathBuf>,
+    /// Accept faults from `ottla faults` and at /dev/faults
+    #[arg(long)]
+    faults: bool,
+    /// Start with this rule of `ottla faults add`, with commas between its fields; implies --faults
+    /// and may be repeated
+    #[arg(long = "fault", value_name = "RULE")]
+    rules: Vec<Rule>,
+    /// Stop when standard input is closed, so that the broker ends with the test that started it
+    #[arg(long, conflicts_with = "command")]
+    exit_on_eof: bool,
+    /// Run as a broker that another `ottla dev` supervises
     #[arg(long, hide = true)]
     member: bool,
+    /// Skip the clean shutdown of --exit-on-eof, because the data is discarded
+    #[arg(long, hide = true)]
+    disposable: bool,
     /// Set a broker configuration key; may be repeated
     #[arg(long = "override", value_name = "KEY=VALUE")]
     overrides: Vec<String>,
+    /// Run this command with OTTLA_BOOTSTRAP, OTTLA_HTTP and OTTLA_REGISTRY set, then stop and
+    /// return its exit code
+    #[arg(last = true)]
+    command: Vec<OsString>,
 }
 
 const FLAGS: PortFlags = PortFlags {
@@ -73,10 +106,20 @@ const DEFAULTS: &[(&str, &str)] = &[
 ];
 
 impl DevArgs {
+    fn port(&self) -> Option<u16> {
+        self.port
+            .or_else(|| (!self.command.is_empty()).then_some(0))
+    }
+
+    fn http_port(&self) -> Option<u16> {
+        self.http_port
+            .or_else(|| self.port().filter(|port| *port == 0))
+    }
+
     /// Returns the registry port. If another port is 0, the user probably runs several brokers side
     /// by side, so the registry uses a free port too.
     fn registry_port(&self) -> u16 {
-        let takes_any = [self.port, self.http_port].contains(&Some(0));
+        let takes_any = [self.port(), self.http_port()].contains(&Some(0));
         self.registry_port
             .unwrap_or(if takes_any { 0 } else { REGISTRY_PORT })
     }
@@ -95,7 +138,7 @@ impl DevArgs {
     fn overrides(&self) -> Vec<String> {
         let kafka = self
             .port
-            .map(|port| format!("listeners=PLAINTEXT://localhost:{port}"));
+            .map(|port| format!("listeners=PLAINTEXT://{}:{port}", layout::host(port == 0)));
         let http = self.http_port;
         let http = http.map(|port| format!("ottla.http.listeners=http://127.0.0.1:{port}"));
         let data = self
@@ -113,13 +156,19 @@ impl DevArgs {
     }
 }
 
-pub(crate) fn run(args: &DevArgs) -> Outcome {
-    let brokers = args.brokers.unwrap_or_else(|| cluster::brokers_of(args));
-    if brokers > 1 {
-        return cluster::run(args, brokers);
+pub(crate) fn run(args: &DevArgs, output: OutputFormat) -> Outcome {
+    if args.exit_on_eof {
+        signal_at_eof(if args.disposable {
+            Signal::KILL
+        } else {
+            Signal::TERM
+        });
     }
-    if args.member {
-        cluster::end_with_parent();
+    let prints_json = matches!(output, OutputFormat::Json | OutputFormat::Ndjson);
+    let brokers = args.brokers.unwrap_or_else(|| layout::brokers_of(args));
+    let has_faults = args.faults || !args.rules.is_empty();
+    if brokers > 1 || has_faults || args.seed.is_some() || !args.command.is_empty() {
+        return supervised::run(args, brokers, prints_json);
     }
     #[allow(clippy::disallowed_methods)] // measures the startup time for the banner
     let began = Instant::now();
@@ -130,6 +179,13 @@ pub(crate) fn run(args: &DevArgs) -> Outcome {
         .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
         .chain([(REGISTRY_KEY.to_owned(), args.registry_listener())]);
     sources.defaults.extend(defaults);
+    if prints_json && args.http_port() == Some(0) {
+        let any_port = (
+            "ottla.http.listeners".to_owned(),
+            "http://127.0.0.1:0".to_owned(),
+        );
+        sources.defaults.push(any_port);
+    }
     let storage = if args.memory {
         Storage::Memory
     } else {
@@ -137,10 +193,22 @@ pub(crate) fn run(args: &DevArgs) -> Outcome {
     };
     let mut loaded = sources.load().map_err(|error| refused(&error))?;
     loaded.config.replication.skips_listening = true;
+    if args.disposable {
+        // The warning about a temporary directory does not apply.
+        loaded.notices.retain(|notice| {
+            !matches!(
+                notice,
+                Notice::Dangerous {
+                    key: "log.dirs",
+                    ..
+                }
+            )
+        });
+    }
     let node = start(loaded, storage, Output::Stderr, &FLAGS)?;
     let signals = signals()?;
-    if args.member {
-        cluster::notify_ready(node.http.registry_urls())
+    if prints_json {
+        Addresses::of(&node).print()
     } else {
         print_banner(&node, storage, began.elapsed().as_millis())
     }
@@ -153,6 +221,14 @@ pub(crate) fn run(args: &DevArgs) -> Outcome {
         demo::start(bootstrap, node.http.registry_urls(), 1);
     }
     run_until_stopped(node, signals)
+}
+
+/// Signals this process when its standard input ends. A pipe ends however its writer dies.
+fn signal_at_eof(signal: Signal) {
+    std::thread::spawn(move || {
+        let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
+        let _ = kill_process(getpid(), signal);
+    });
 }
 
 /// Prints the banner: the broker's addresses and commands to try.

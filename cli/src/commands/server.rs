@@ -93,7 +93,8 @@ fn serve(sources: Sources) -> Outcome {
     let config = &node.running.broker().config;
     let scheme = |tls| if tls { "https" } else { "http" };
     let http = node.http.addresses().iter().zip(&config.http_listeners);
-    // Container tooling waits for this line, so it uses Kafka's wording.
+    // Container tooling waits for this line, so it has the wordings of Kafka with KRaft and with
+    // ZooKeeper.
     tracing::info!(
         target: logging::ALWAYS,
         version = %env!("CARGO_PKG_VERSION"),
@@ -101,7 +102,9 @@ fn serve(sources: Sources) -> Outcome {
         http = %listed(http.map(|(address, one)| format!("{}://{address}", scheme(one.tls)))),
         schema_registry = %node.http.registry_urls().join(","),
         log_dirs = %node::log_dirs(config),
-        "Transitioning from RECOVERY to RUNNING (Kafka Server started)"
+        "Transitioning from RECOVERY to RUNNING (Kafka Server started) [KafkaServer id={}] \
+         started (kafka.server.KafkaServer)",
+        config.node_id
     );
     systemd::ready();
     run_until_stopped(node, signals)

@@ -113,12 +113,10 @@ impl Sources {
                 Err(_) => {}
             }
         }
-        let hostname = std::fs::read_to_string("/proc/sys/kernel/hostname").ok();
-        let hostname = hostname
-            .map(|name| name.trim().to_owned())
-            .filter(|name| !name.is_empty());
+        let hostname = Some(ottla_os::hostname()).filter(|name| !name.is_empty());
         let overrides = overrides.to_vec();
-        let memory = memory_limit::detect(|path| std::fs::read_to_string(path).unwrap_or_default());
+        let memory = memory_limit::detect(ottla_os::kernel_file);
+        let memory = memory.or_else(ottla_os::physical_memory_bytes);
         let memory = memory.map(|bytes| (crate::memory::KEY.to_owned(), bytes.to_string()));
         Ok(Sources {
             defaults: Vec::from_iter(memory),

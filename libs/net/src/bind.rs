@@ -3,6 +3,7 @@
 
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
+use std::os::fd::OwnedFd;
 
 use socket2::{Domain, Protocol, Socket, Type};
 
@@ -47,6 +48,19 @@ pub fn bind(host: &str, port: u16, options: &BindOptions) -> io::Result<Listenin
         }
     }
     Err(last)
+}
+
+/// Finds a free loopback port. While the returned socket is open, Linux assigns the port to nobody
+/// else, but lets [`bind`] listen on it. Other systems need the socket closed first.
+pub fn reserve_port() -> io::Result<(u16, OwnedFd)> {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, Some(Protocol::TCP))?;
+    socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into())?;
+    socket.set_reuse_address(true)?;
+    let address = socket.local_addr()?.as_socket();
+    Ok((
+        address.ok_or(ErrorKind::AddrNotAvailable)?.port(),
+        socket.into(),
+    ))
 }
 
 /// Calls `listen` for `address`, or for both families if it is the IPv4 wildcard and the machine

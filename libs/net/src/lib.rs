@@ -9,6 +9,6 @@ mod connect;
 mod resolve;
 
 pub use address::{canonical, join, split};
-pub use bind::{BindOptions, Listening, bind};
+pub use bind::{BindOptions, Listening, bind, reserve_port};
 pub use connect::connect;
 pub use resolve::resolve;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_storage::disk::release_free_memory;
+use ottla_os::release_free_memory;
 
 use super::round::Begun;
 use super::{FlushQueue, Job};

@@ -3,6 +3,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsFd as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -235,7 +236,7 @@ fn tune(socket: &TcpStream) {
     let results = [
         socket.set_tcp_nodelay(true),
         socket.set_tcp_keepalive(&keepalive),
-        socket.set_tcp_user_timeout(Some(USER_TIMEOUT)),
+        ottla_os::set_unacknowledged_timeout(socket.as_fd(), USER_TIMEOUT),
     ];
     for error in results.into_iter().filter_map(Result::err) {
         tracing::debug!(%error, "could not set a socket option");

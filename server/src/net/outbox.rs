@@ -7,6 +7,7 @@
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
+use std::os::fd::AsFd as _;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
@@ -158,7 +159,7 @@ impl Outbox {
                 }
                 Part::Memory(_) => break,
                 Part::File { .. } => {
-                    flags = SendFlags::MORE;
+                    flags = ottla_os::SEND_MORE;
                     break;
                 }
             }
@@ -281,10 +282,10 @@ fn send_file(
     range: &FileRange,
     resident_bytes: &mut usize,
 ) -> io::Result<Option<usize>> {
-    let Some(file) = range.fd() else {
+    let Some(file) = range.fd().filter(|_| !ottla_os::IS_PORTABLE) else {
         return Ok(None);
     };
-    let mut position = range.position;
+    let position = range.position;
     if *resident_bytes == 0 {
         let count = (range.len_bytes as usize).min(BYTES_PER_TURN);
         if !range.file.is_resident(position..position + count as u64) {
@@ -292,14 +293,7 @@ fn send_file(
         }
         *resident_bytes = count;
     }
-    let send = || {
-        Ok(rustix::fs::sendfile(
-            socket,
-            file,
-            Some(&mut position),
-            *resident_bytes,
-        )?)
-    };
+    let send = || ottla_os::send_file(socket.as_fd(), file, position, *resident_bytes);
     socket.try_io(Interest::WRITABLE, send).map(Some)
 }
 

@@ -15,7 +15,7 @@ use ottla_replica::purgatory::ConnectionSignal;
 use ottla_security::tls::Server;
 use ottla_security::{Identity, Principal};
 use ottla_storage::disk::RecordData;
-use tokio::io::{AsyncReadExt, Interest};
+use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::net::tcp::ReadHalf;
 use tokio::sync::{Notify, watch};
@@ -296,9 +296,7 @@ fn set_deadline(sleep: std::pin::Pin<&mut Sleep>, deadline: Instant) {
 /// can wait as long as a disk is stalled, and a client that times out and reconnects would
 /// otherwise leak a connection each time.
 async fn client_ended(socket: &TcpStream) -> io::Result<()> {
-    // Priority data is never requested, but this interest also fires when the peer closes the
-    // connection.
-    socket.ready(Interest::PRIORITY).await.map(drop)
+    ottla_os::peer_closed(socket).await
 }
 
 /// Waits for data before taking the read buffer, so that an idle connection holds no buffer. Cancel

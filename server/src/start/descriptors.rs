@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use ottla_storage::disk::Budget;
-use rustix::process::{Resource, getrlimit, setrlimit};
+use rustix::process::{Resource, getrlimit};
 
 use ottla_config::Config;
 
@@ -101,9 +101,7 @@ fn limit() -> u64 {
 
 /// Raises the process's soft limit on open files to its hard limit.
 pub(super) fn raise_limit() {
-    let mut limit = getrlimit(Resource::Nofile);
-    limit.current = limit.maximum;
-    if let Err(error) = setrlimit(Resource::Nofile, limit) {
+    if let Err(error) = ottla_os::raise_open_files_limit() {
         tracing::debug!(%error, "could not raise the limit on open files");
     }
 }

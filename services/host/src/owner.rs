@@ -69,7 +69,7 @@ pub(crate) fn start(
 
 /// Returns a hash of the host and the log directories, which is the same in every release.
 fn place(config: &Config) -> u32 {
-    let mut text = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let mut text = ottla_os::hostname() + "\n";
     text.extend(
         config
             .advertised_listeners

@@ -5,7 +5,7 @@ use ottla_metrics::ProcessSample;
 
 /// Returns `None` on systems without `/proc`.
 pub(super) fn sample() -> Option<ProcessSample> {
-    let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
+    let stat = ottla_os::kernel_file("/proc/self/stat".as_ref());
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     let mut sample = parse_stat(
         &stat,

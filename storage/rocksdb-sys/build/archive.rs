@@ -107,7 +107,7 @@ fn is_quick() -> bool {
 
 /// The macros that RocksDB's own build defines for Linux with LZ4. None enables instructions beyond
 /// the platform's baseline, because the binary must run on every machine of that platform.
-const DEFINED: &[&str] = &[
+const DEFINED_ON_LINUX: &[&str] = &[
     "HAVE_ALIGNED_NEW",
     "HAVE_UINT128_EXTENSION",
     "LZ4",
@@ -121,12 +121,28 @@ const DEFINED: &[&str] = &[
     "ROCKSDB_SCHED_GETCPU_PRESENT",
 ];
 
+/// The same for macOS, where only `F_FULLFSYNC` makes a write durable.
+const DEFINED_ON_MACOS: &[&str] = &[
+    "HAVE_ALIGNED_NEW",
+    "HAVE_FULLFSYNC",
+    "HAVE_UINT128_EXTENSION",
+    "LZ4",
+    "NDEBUG",
+    "OS_MACOSX",
+    "ROCKSDB_LIB_IO_POSIX",
+    "ROCKSDB_PLATFORM_POSIX",
+];
+
 /// Returns the compiler and its flags, except for the optimisation level.
 pub(crate) fn settings(sources: &Path) -> Build {
     let mut build = Build::new();
     build.cpp(true).std("c++20").warnings(false).debug(false);
     build.flags(["-w", "-include", "cstdint"]);
-    for name in DEFINED {
+    let defined = match env::var("CARGO_CFG_TARGET_OS").as_deref() {
+        Ok("macos") => DEFINED_ON_MACOS,
+        _ => DEFINED_ON_LINUX,
+    };
+    for name in defined {
         build.define(name, "1");
     }
     for folder in ["", "rocksdb/include", "rocksdb"] {

@@ -10,10 +10,9 @@ use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::path::Path;
 
+use ottla_os::try_lock_description;
 use rustix::fs::{CWD, Mode, OFlags};
 use rustix::io::Errno;
-
-use super::mmap::try_lock_description;
 
 /// The lock file's name, as in Kafka.
 const LOCK_FILE: &str = ".lock";

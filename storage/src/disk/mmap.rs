@@ -1,5 +1,5 @@
-//! Read-only memory maps of sealed file ranges, exposed as `Bytes`. This is the only file in the
-//! workspace with `unsafe`: the map itself, and the calls that rustix does not offer.
+//! Read-only memory maps of sealed file ranges, exposed as `Bytes`. This is the only `unsafe` code
+//! outside `storage/os/`.
 //!
 //! A map can kill the process: touching a page beyond the end of its file, or one that the disk
 //! cannot read, raises SIGBUS. Three rules prevent that:
@@ -20,7 +20,7 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use memmap2::{Advice, Mmap, MmapOptions};
+use memmap2::{Mmap, MmapOptions};
 
 use super::budget::Permit;
 
@@ -72,8 +72,7 @@ impl Map {
             "the range {range:?} ends beyond the chunk mapped at {}",
             self.start
         );
-        self.map
-            .advise_range(Advice::PopulateRead, start, end - start)?;
+        ottla_os::populate(&self.map, start..end)?;
         Ok(Bytes::from_owner(View {
             map: Arc::clone(self),
             range: start..end,
@@ -95,67 +94,4 @@ impl AsRef<[u8]> for View {
 
 pub(super) fn chunk_start(position: u64) -> u64 {
     position - position % CHUNK_SIZE_BYTES
-}
-
-/// Starts write-back of the dirty pages of a range, and waits for none of them.
-pub(super) fn start_write_back(fd: BorrowedFd<'_>, range: Range<u64>) -> io::Result<()> {
-    sync_file_range(fd, range, libc::SYNC_FILE_RANGE_WRITE)
-}
-
-/// Waits for the pages of a range that are under write-back. This consumes any write error of the
-/// descriptor, so a later sync does not report it again.
-pub(super) fn wait_for_write_back(fd: BorrowedFd<'_>, range: Range<u64>) -> io::Result<()> {
-    sync_file_range(fd, range, libc::SYNC_FILE_RANGE_WAIT_BEFORE)
-}
-
-/// Makes the allocator map every large block separately, so that freeing it returns the memory. By
-/// default, glibc keeps freed blocks of up to 32 MiB in the arena of each thread.
-pub fn map_large_allocations() {
-    // SAFETY: takes numbers only, and glibc holds the allocator's lock while it sets the value.
-    #[cfg(target_env = "gnu")]
-    unsafe {
-        libc::mallopt(libc::M_MMAP_THRESHOLD, 128 << 10);
-    }
-}
-
-/// Returns the allocator's free pages to the operating system. glibc otherwise keeps those that lie
-/// between live blocks. It locks each arena in turn, so call it only after rare, large work.
-pub fn release_free_memory() {
-    // SAFETY: takes a number only, and glibc holds the lock of each arena while it trims that one.
-    #[cfg(target_env = "gnu")]
-    unsafe {
-        libc::malloc_trim(0);
-    }
-}
-
-fn sync_file_range(fd: BorrowedFd<'_>, range: Range<u64>, flags: libc::c_uint) -> io::Result<()> {
-    let invalid = |_| io::Error::from(io::ErrorKind::InvalidInput);
-    let offset = i64::try_from(range.start).map_err(invalid)?;
-    let len = i64::try_from(range.end.saturating_sub(range.start)).map_err(invalid)?;
-    if len == 0 {
-        return Ok(()); // a length of zero would mean "to the end of the file"
-    }
-    // SAFETY: takes numbers only; `fd` is open for the duration of the call by its lifetime.
-    match unsafe { libc::sync_file_range(fd.as_raw_fd(), offset, len, flags) } {
-        0 => Ok(()),
-        _ => Err(io::Error::last_os_error()),
-    }
-}
-
-/// Takes a write lock on the whole file that belongs to this open file description. Returns false
-/// if another description or process holds a record lock on it.
-pub(super) fn try_lock_description(fd: BorrowedFd<'_>) -> io::Result<bool> {
-    // SAFETY: `flock` has only integer fields. Zeros mean the whole file, and the pid 0 that this
-    // kind of lock requires.
-    let mut lock: libc::flock = unsafe { std::mem::zeroed() };
-    lock.l_type = libc::F_WRLCK as libc::c_short;
-    // SAFETY: the kernel only reads `lock`, which outlives the call; `fd` is open by its lifetime.
-    if unsafe { libc::fcntl(fd.as_raw_fd(), libc::F_OFD_SETLK, &raw const lock) } == 0 {
-        return Ok(true);
-    }
-    let error = io::Error::last_os_error();
-    match error.raw_os_error() {
-        Some(libc::EAGAIN | libc::EACCES) => Ok(false),
-        _ => Err(error),
-    }
 }

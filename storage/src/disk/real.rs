@@ -10,12 +10,13 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
-use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, Timespec, Timestamps};
+use ottla_os::FileSystem;
+use rustix::fs::{AtFlags, CWD, Dev, Dir, FileType, Mode, OFlags, Timespec, Timestamps};
 use rustix::io::Errno;
 
 use super::budget::Budget;
@@ -35,12 +36,6 @@ use syncfs::Syncfs;
 /// The number of idle files to close when the process runs out of descriptors.
 const EMERGENCY_CLOSE_COUNT: usize = 16;
 
-/// The magic numbers of ext4, XFS and btrfs, whose `syncfs` is known to make all data durable. On
-/// FUSE, for example, Linux answers `syncfs` with success without asking the file system.
-const HONOUR_SYNCFS: [u32; 3] = [0xef53, 0x5846_5342, 0x9123_683e];
-/// The magic number of tmpfs.
-const TMPFS: u32 = 0x0102_1994;
-
 /// `syncfs` also waits for other programs' writes, so this many folders are synced one by one.
 const FOLDERS_SINGLY_MAX: usize = 16;
 
@@ -52,7 +47,7 @@ pub struct RealDisk {
 struct Shared {
     root: OwnedFd,
     /// The number of the root's device.
-    device: u64,
+    device: Dev,
     honours_syncfs: bool,
     /// Whether the file system has no disk, so that no sync has anything to write.
     is_in_memory: bool,
@@ -81,14 +76,16 @@ impl RealDisk {
             }
             other => other?,
         };
-        let kind = rustix::fs::fstatfs(&descriptor).map(|stat| stat.f_type as u32);
-        let honours_syncfs = kind.is_ok_and(|kind| HONOUR_SYNCFS.contains(&kind));
+        let FileSystem {
+            honours_syncfs,
+            is_in_memory,
+        } = ottla_os::file_system(descriptor.as_fd());
         let spare = (!honours_syncfs).then(|| descriptor.try_clone());
         let shared = Shared {
             device: rustix::fs::fstat(&descriptor)?.st_dev,
             root: descriptor,
             honours_syncfs,
-            is_in_memory: kind == Ok(TMPFS),
+            is_in_memory,
             syncfs: Syncfs::new(honours_syncfs),
             spare: Mutex::new(spare.transpose()?),
             budget: Arc::clone(budget),
@@ -157,12 +154,12 @@ impl Shared {
     /// root's descriptor instead, or uses the spare descriptor.
     fn sync_dir(&self, path: &str) -> io::Result<()> {
         match self.open_dir(path) {
-            Ok(dir) => Ok(rustix::fs::fsync(dir)?),
+            Ok(dir) => ottla_os::sync_folder(dir.as_fd()),
             Err(error) if is_out_of_descriptors(&error) && !self.honours_syncfs => {
                 let mut spare = self.spare.lock();
                 drop(spare.take());
                 let dir = self.open_dir(path);
-                let synced = dir.and_then(|dir| Ok(rustix::fs::fsync(dir)?));
+                let synced = dir.and_then(|dir| ottla_os::sync_folder(dir.as_fd()));
                 *spare = self.root.try_clone().ok();
                 synced
             }

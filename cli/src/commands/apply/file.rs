@@ -45,6 +45,11 @@ pub(super) fn read(path: &Path) -> Outcome<Vec<Topic>> {
     })
 }
 
+/// Validates the text of a topics file.
+pub(crate) fn check(text: &str) -> Result<(), String> {
+    parse(text).map(drop)
+}
+
 fn parse(text: &str) -> Result<Vec<Topic>, String> {
     let document: Document = serde_norway::from_str(text).map_err(|error| error.to_string())?;
     let mut seen = BTreeSet::new();

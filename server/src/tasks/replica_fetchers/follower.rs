@@ -3,11 +3,12 @@
 
 use std::io;
 use std::net::TcpStream;
-use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::fd::AsFd as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_client::blocking::{CallError, Client, ShutdownHandle};
+use ottla_os::Wakeup;
 use ottla_replica::fetcher::{
     FETCH_VERSION, Fetcher, FetcherParts, LIST_OFFSETS_VERSION, Outgoing, Reconnect,
 };
@@ -15,7 +16,7 @@ use ottla_replica::following::{FetcherId, Key};
 use ottla_replica::purgatory::ConnectionSignal;
 use ottla_replica::task::{Executor, Task};
 use parking_lot::Mutex;
-use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 
 use crate::inter_broker::Connector;
@@ -37,21 +38,20 @@ enum Line {
 
 /// The means by which other threads end the waits of a fetcher's thread.
 pub(super) struct Interrupts {
-    event: OwnedFd,
+    event: Wakeup,
     connections: Mutex<[Option<ShutdownHandle>; 2]>,
 }
 
 impl Interrupts {
     pub(super) fn new() -> io::Result<Interrupts> {
         Ok(Interrupts {
-            event: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
+            event: Wakeup::new()?,
             connections: Mutex::default(),
         })
     }
 
     pub(super) fn wake(&self) {
-        // The write fails only if the counter is full, and then the thread wakes anyway.
-        let _ = rustix::io::write(&self.event, &1u64.to_ne_bytes());
+        self.event.wake();
     }
 
     pub(super) fn hang_up(&self) {
@@ -198,7 +198,7 @@ impl Follower {
         }
         let [is_woken, is_readable] = polled.map(|one| !one.revents().is_empty());
         if is_woken {
-            rustix::io::read(event, &mut [0u8; 8])?;
+            self.interrupts.event.clear();
         }
         let has_response = is_readable && socket.is_some();
         if !has_response && late_at.is_some_and(|at| at <= now) {

@@ -8,7 +8,7 @@
 
 use std::hint::black_box;
 
-use memmap2::{Advice, MmapMut};
+use memmap2::MmapMut;
 use siphasher::sip128::SipHasher13;
 
 /// The memory budget per key: its slot and the table's spare capacity, twice while the table is
@@ -54,7 +54,7 @@ impl Slots {
     fn new(len: usize) -> Slots {
         let memory = MmapMut::map_anon(len * size_of::<Slot>())
             .expect("could not allocate memory for the table of keys");
-        let _ = memory.advise(Advice::HugePage);
+        ottla_os::prefer_huge_pages(&memory);
         Slots { memory, len }
     }
 

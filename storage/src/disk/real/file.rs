@@ -11,7 +11,7 @@
 //! - Lock order: `maps`, then the disk's registry, then `path` and `open`, then `sync_lock`.
 
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind, IoSlice, IoSliceMut};
+use std::io::{self, ErrorKind, IoSlice};
 use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -19,8 +19,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use rustix::fs::{Advice, FallocateFlags, OFlags};
-use rustix::io::{Errno, ReadWriteFlags};
+use ottla_os::CachedRead;
+use rustix::fs::OFlags;
+use rustix::io::Errno;
 
 use super::super::budget::{Evict, Permit};
 use super::super::mmap::{self, Map, chunk_start};
@@ -104,17 +105,9 @@ impl OpenFile {
 
     /// Reads cached bytes with a single call. Cached bytes after a gap are not worth a second one.
     fn read_if_resident(&self, position: u64, into: &mut [u8]) -> io::Result<Option<usize>> {
-        let into = &mut [IoSliceMut::new(into)];
-        loop {
-            match rustix::io::preadv2(&self.descriptor, into, position, ReadWriteFlags::NOWAIT) {
-                Ok(read) => return Ok(Some(read)),
-                Err(Errno::INTR) => {}
-                // The data is not cached, or the file system or kernel does not support the flag.
-                Err(Errno::AGAIN | Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => {
-                    return Ok(None);
-                }
-                Err(error) => return Err(error.into()),
-            }
+        match ottla_os::read_cached(self.descriptor.as_fd(), position, into)? {
+            CachedRead::Read(read) => Ok(Some(read)),
+            CachedRead::NotCached | CachedRead::Unsupported => Ok(None),
         }
     }
 
@@ -242,7 +235,7 @@ impl RealFile {
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::TRUNC;
         let new = OpenFile::new(self.shared.open_file(&temporary, flags)?, true, permit);
         copy(old, &new, len_bytes)?;
-        rustix::fs::fdatasync(&new.descriptor)?;
+        ottla_os::sync_data(new.descriptor.as_fd())?;
         let root = &self.shared.root;
         rustix::fs::renameat(root, &temporary, root, &*path)?;
         self.shared.sync_dir(parent(&path))?;
@@ -268,7 +261,7 @@ impl RealFile {
         self.check_writes(|| {
             // Clear the dirty flag first, so that a write during the sync sets it again.
             file.dirty.store(false, Relaxed);
-            rustix::fs::fdatasync(&file.descriptor)?;
+            ottla_os::sync_data(file.descriptor.as_fd())?;
             self.set_synced();
             Ok(())
         })
@@ -288,7 +281,7 @@ impl RealFile {
     /// Starts write-back of a range. If the call reports a write error, the kernel will not report
     /// it again, so it is remembered.
     fn begin_write_back(&self, file: &OpenFile, range: Range<u64>) -> io::Result<()> {
-        let begun = mmap::start_write_back(file.descriptor.as_fd(), range);
+        let begun = ottla_os::start_write_back(file.descriptor.as_fd(), range);
         begun.inspect_err(|error| {
             let made = Errno::from_io_error(error);
             if made.is_some_and(|error| !NOT_BEGUN.contains(&error)) {
@@ -299,7 +292,7 @@ impl RealFile {
 
     fn wait_for_write_back(&self, file: &OpenFile, range: Range<u64>) -> io::Result<()> {
         self.begin_write_back(file, range.clone())?;
-        self.check_writes(|| mmap::wait_for_write_back(file.descriptor.as_fd(), range))
+        self.check_writes(|| ottla_os::wait_for_write_back(file.descriptor.as_fd(), range))
     }
 
     /// Syncs open files with one `syncfs`. A file that it does not reach, or whose descriptor
@@ -422,10 +415,8 @@ impl DiskFile for RealFile {
 
     fn preallocate(&self, len_bytes: u64) -> io::Result<()> {
         let file = self.opened()?;
-        let flags = FallocateFlags::KEEP_SIZE;
-        match rustix::fs::fallocate(file.to_write()?, flags, 0, len_bytes) {
-            // A file system without reservations reports a full disk at the write instead.
-            Ok(()) | Err(Errno::OPNOTSUPP) => Ok(()),
+        match ottla_os::reserve(file.to_write()?.as_fd(), len_bytes) {
+            Ok(()) => Ok(()),
             // ext4 keeps a partial reservation, which would leave the disk full for all other
             // files, so release it.
             Err(error @ Errno::NOSPC) => {
@@ -488,9 +479,7 @@ impl DiskFile for RealFile {
 
     fn forget_clean(&self) -> io::Result<()> {
         let file = self.opened()?;
-        // Without a length, the advice applies up to the end of the file.
-        rustix::fs::fadvise(&file.descriptor, 0, None, Advice::DontNeed)?;
-        Ok(())
+        ottla_os::drop_cached(file.descriptor.as_fd(), 0, None)
     }
 
     fn forget_range(&self, range: Range<u64>) -> io::Result<()> {
@@ -498,8 +487,7 @@ impl DiskFile for RealFile {
             return Ok(());
         };
         let file = self.opened()?;
-        rustix::fs::fadvise(&file.descriptor, range.start, Some(len), Advice::DontNeed)?;
-        Ok(())
+        ottla_os::drop_cached(file.descriptor.as_fd(), range.start, Some(len))
     }
 
     fn view(&self, range: Range<u64>) -> io::Result<Bytes> {
@@ -508,7 +496,7 @@ impl DiskFile for RealFile {
             return Err(ErrorKind::UnexpectedEof.into());
         }
         let one_chunk = range.end <= chunk_start(range.start) + mmap::CHUNK_SIZE_BYTES;
-        if len_bytes >= VIEW_BYTES_MIN && one_chunk {
+        if len_bytes >= VIEW_BYTES_MIN && one_chunk && !ottla_os::IS_PORTABLE {
             // If mapping fails for any reason, the read below either succeeds or reports the cause.
             let mapped = self
                 .map(range.start)
@@ -528,11 +516,8 @@ impl DiskFile for RealFile {
     fn is_resident(&self, range: Range<u64>) -> bool {
         let Ok(file) = self.opened() else { return true };
         let probe = |position| {
-            let mut byte = [0];
-            let into = &mut [IoSliceMut::new(&mut byte)];
-            let flags = ReadWriteFlags::NOWAIT;
-            let result = rustix::io::preadv2(&file.descriptor, into, position, flags);
-            !matches!(result, Err(Errno::AGAIN))
+            let read = ottla_os::read_cached(file.descriptor.as_fd(), position, &mut [0]);
+            !matches!(read, Ok(CachedRead::NotCached))
         };
         range.is_empty()
             || (range.clone().step_by(PROBE_STRIDE_BYTES).all(probe) && probe(range.end - 1))
@@ -610,20 +595,10 @@ impl DiskFile for PinnedFile {
         self.file.is_resident(range)
     }
     fn preallocate_more(&self, len_bytes: u64) -> io::Result<()> {
-        let flags = FallocateFlags::KEEP_SIZE;
-        match rustix::fs::fallocate(self.open.to_write()?, flags, 0, len_bytes) {
-            Ok(()) | Err(Errno::OPNOTSUPP) => Ok(()),
-            Err(error) => Err(error.into()),
-        }
+        Ok(ottla_os::reserve(self.open.to_write()?.as_fd(), len_bytes)?)
     }
     fn set_direct(&self, is_direct: bool) {
-        let flags = if is_direct {
-            OFlags::DIRECT
-        } else {
-            OFlags::empty()
-        };
-        // A file system without direct I/O rejects the flag and keeps using the page cache.
-        let _ = rustix::fs::fcntl_setfl(&self.open.descriptor, flags);
+        ottla_os::set_direct(self.open.descriptor.as_fd(), is_direct);
     }
     fn fd(&self) -> Option<BorrowedFd<'_>> {
         Some(self.open.descriptor.as_fd())

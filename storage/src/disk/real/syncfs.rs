@@ -8,7 +8,7 @@
 //! more files are closed unsynced.
 
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
 use parking_lot::Mutex;
@@ -38,16 +38,9 @@ fn release_reports_errors(release: &str) -> bool {
     version.is_some_and(|version| version >= REPORTS_ERRORS_FROM)
 }
 
-/// Syncs the file system, and flushes the disk's cache once more, because ext4 without a journal
-/// writes some metadata after its own cache flush.
-fn sync_file_system(root: &OwnedFd) -> io::Result<()> {
-    rustix::fs::syncfs(root)?;
-    Ok(rustix::fs::fsync(root)?)
-}
-
 impl Syncfs {
     pub(super) fn new(is_honoured: bool) -> Syncfs {
-        let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+        let release = ottla_os::kernel_file("/proc/sys/kernel/osrelease".as_ref());
         Syncfs {
             reports_errors: is_honoured && release_reports_errors(&release),
             ..Syncfs::default()
@@ -70,7 +63,7 @@ impl Syncfs {
 
     pub(super) fn run(&self, root: &OwnedFd) -> io::Result<()> {
         let _running = self.running.lock();
-        self.record(|| sync_file_system(root))
+        self.record(|| ottla_os::sync_file_system(root.as_fd()))
     }
 
     /// Makes the writes that wait for the call with this number durable. Concurrent callers share
@@ -84,7 +77,7 @@ impl Syncfs {
         if self.covers(number) {
             return Ok(());
         }
-        self.record(|| sync_file_system(root))
+        self.record(|| ottla_os::sync_file_system(root.as_fd()))
     }
 
     /// Fails if the writes that wait for the call with this number may be lost.
