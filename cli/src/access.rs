@@ -1,5 +1,7 @@
 //! Builds the TLS configuration and SASL credentials from Java or librdkafka client properties.
 
+pub(crate) mod msk;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -49,7 +51,10 @@ pub(crate) fn tls(properties: &Properties, protocol: &str) -> Outcome<Arc<rustls
 
 pub(crate) fn login(properties: &Properties) -> Outcome<Option<Login>> {
     let protocol = protocol(properties)?;
-    let read = || Login::from_properties(&|key| properties.get(key).cloned());
+    let read = || match msk::Settings::of(properties) {
+        Some(settings) => settings.login(),
+        None => Login::from_properties(&|key| properties.get(key).cloned()),
+    };
     let login = protocol.has_sasl().then(read).transpose();
     login.map_err(|error| unusable(protocol.name(), &error))
 }

@@ -58,8 +58,8 @@ impl HttpClient {
         Ok(HttpClient {
             agent,
             own_login: address.user_info.as_ref().map(|pair| basic(pair.expose())),
-            // Delegation tokens are not accepted over HTTP.
-            login: access::login(properties)?.filter(|login| !login.by_token),
+            // Delegation tokens and the tokens of MSK are not accepted over HTTP.
+            login: access::login(properties)?.filter(|it| !it.by_token && it.signer.is_none()),
             wants_login: Cell::new(address.origin == Origin::Guessed || address.is_loopback()),
             address,
         })

@@ -21,6 +21,9 @@ pub(crate) fn log_in(client: &mut Client, login: &Login) -> Result<Option<Durati
             CallError::Login(format!("cannot get a token from {}: {error}", source.place))
         })?;
     }
+    if let Some(signer) = &login.signer {
+        login.secret = signer.token().map_err(CallError::Login)?;
+    }
     handshake(client, login.mechanism.name())?;
     let unproven = |error| CallError::Login(format!("{error}"));
     let (mut attempt, mut message) = Attempt::begin(&login).map_err(unproven)?;

@@ -12,11 +12,12 @@ use ottla_link::definition::Link;
 use ottla_link::report::{Health, Progress};
 use serde_json::json;
 
-use crate::access::{access, is_of_security};
-use crate::arguments::{CLIENT_ID, ClientArgs, addresses, properties};
+use crate::access::{access, is_of_security, msk};
+use crate::arguments::{BOOTSTRAP, CLIENT_ID, ClientArgs, addresses, properties};
 use crate::fault::Outcome;
 use crate::output::{OutputFormat, Table, log_notice, notice, put, table};
 
+const SHARES_AWS_KEY: &str = "OTTLA_LINKS_USE_AWS_CREDENTIALS";
 const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
 
 #[derive(Debug, Subcommand)]
@@ -141,7 +142,7 @@ fn create(args: &CreateArgs, here: &mut Cluster, client: &ClientArgs) -> Outcome
         client: properties,
         ..Link::default()
     };
-    let source = &mut Cluster::connect(source_options(&link, client.timeout)?)?;
+    let source = &mut Cluster::connect(options_of(&link, client.timeout)?)?;
     let status = admin::create(here, source, link, args.set_aside)?;
     let topics = match status.topics().join(", ") {
         none if none.is_empty() => format!("no topic matches '{}' yet", status.link.topics),
@@ -155,7 +156,20 @@ fn create(args: &CreateArgs, here: &mut Cluster, client: &ClientArgs) -> Outcome
     Ok(())
 }
 
+/// Returns the options with which a broker connects to the source of a link.
 pub(super) fn source_options(link: &Link, timeout: Duration) -> Result<ClientOptions, Error> {
+    let uses_brokers_key = msk::Settings::of(&link.client).is_some_and(|it| !it.has_own_key());
+    if uses_brokers_key && std::env::var(SHARES_AWS_KEY).as_deref() != Ok("true") {
+        // Whoever creates a link chooses the host that receives the tokens.
+        return Err(Error::invalid_input(format!(
+            "a link may use a broker's AWS credentials only if the broker has \
+             {SHARES_AWS_KEY}=true in its environment"
+        )));
+    }
+    options_of(link, timeout)
+}
+
+fn options_of(link: &Link, timeout: Duration) -> Result<ClientOptions, Error> {
     if link
         .client
         .get(TOKEN_URL)
@@ -169,11 +183,13 @@ pub(super) fn source_options(link: &Link, timeout: Duration) -> Result<ClientOpt
         );
     }
     let client_id = link.client.get(CLIENT_ID).cloned();
+    let mut properties = link.client.clone();
+    properties.insert(BOOTSTRAP.to_owned(), link.from.clone());
     Ok(ClientOptions {
         bootstrap: addresses(&link.from)?,
         client_id: client_id.unwrap_or_else(|| format!("ottla-link-{}", link.name)),
         timeout,
-        access: access(&link.client)?,
+        access: access(&properties)?,
         log_notice: |remark| tracing::info!("{remark}"),
     })
 }

@@ -40,7 +40,7 @@ impl ClientOptions {
         } = &self.access;
         let (who, user) = match login {
             _ if let Some(user) = speaks_for => (user.principal.to_string(), user.principal.name()),
-            Some(login) if login.by_token || login.source.is_some() => {
+            Some(login) if login.by_token || login.source.is_some() || login.signer.is_some() => {
                 ("the token's user".to_owned(), "USER")
             }
             Some(login) => (format!("User:{}", login.user), login.user.as_str()),

@@ -14,7 +14,7 @@ pub use attempt::{Attempt, ClientAuthError};
 pub use bearer::{BearerRules, Place};
 pub use exchange::{Exchange, Refusal, Step, User, Why};
 pub use jwks::{KeySet, NoKeys, Unusable};
-pub use login::{Login, Lookup, SettingError, TokenSource, check_classes};
+pub use login::{Login, Lookup, SettingError, TokenSigner, TokenSource, check_classes};
 pub use users::{Known, Offer, TokenCredentials};
 
 use crate::credential::ScramMechanism;

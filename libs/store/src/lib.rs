@@ -25,5 +25,7 @@ mod store;
 pub use backend::{Operation, Request, Response};
 pub use error::{StoreError, StoreErrorKind, StoreResult};
 pub use marker::{Marker, MarkerKind};
+#[cfg(feature = "real")]
+pub use real::{AwsCredentials, AwsKey};
 pub use session::Threads;
 pub use store::{Call, Store, is_bucket};

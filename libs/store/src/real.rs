@@ -9,6 +9,7 @@ use crate::pending::Pending;
 use crate::pool::Pool;
 use crate::{Request, Store, StoreError, StoreErrorKind, StoreResult};
 
+mod aws_credentials;
 mod bucket;
 mod clients;
 mod directory;
@@ -16,6 +17,7 @@ mod failure;
 mod options;
 mod roles;
 
+pub use aws_credentials::{AwsCredentials, AwsKey};
 use bucket::Bucket;
 use directory::{Access, Directory};
 use options::{Options, Service};

@@ -34,10 +34,14 @@ impl Attempt {
                 Awaiting::EmptyResponse,
                 [b"\0", user, b"\0", secret].concat(),
             ),
-            Mechanism::OauthBearer => (
-                Awaiting::EmptyResponse,
-                [b"n,,\x01auth=Bearer ", secret, b"\x01\x01"].concat(),
-            ),
+            Mechanism::OauthBearer => {
+                let mut message = [b"n,,\x01auth=Bearer ", secret, b"\x01"].concat();
+                for (name, value) in &login.extensions {
+                    message.extend(format!("{name}={value}\x01").bytes());
+                }
+                message.push(1);
+                (Awaiting::EmptyResponse, message)
+            }
             Mechanism::Scram(mechanism) => {
                 let nonce = scram::nonce().ok_or(ClientAuthError(
                     "the system's random number generator failed",

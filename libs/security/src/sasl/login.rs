@@ -1,5 +1,6 @@
 //! A client's SASL credentials, read from Java or librdkafka properties.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
@@ -100,6 +101,12 @@ pub struct TokenSource {
     pub kept: Mutex<Option<(Secret, Instant)>>,
 }
 
+/// Creates a bearer token for each login, without an identity provider.
+pub trait TokenSigner: std::fmt::Debug + Send + Sync {
+    /// The error is a message for the user.
+    fn token(&self) -> Result<Secret, String>;
+}
+
 #[derive(Clone, Debug)]
 pub struct Login {
     pub mechanism: Mechanism,
@@ -110,6 +117,9 @@ pub struct Login {
     /// `user` and `secret` are the id and HMAC of a delegation token.
     pub by_token: bool,
     pub source: Option<Arc<TokenSource>>,
+    pub signer: Option<Arc<dyn TokenSigner>>,
+    /// The SASL extensions that are sent with a bearer token (KIP-342).
+    pub extensions: BTreeMap<String, String>,
 }
 
 impl Login {
@@ -120,6 +130,8 @@ impl Login {
             secret,
             by_token: false,
             source: None,
+            signer: None,
+            extensions: BTreeMap::new(),
         }
     }
 
@@ -180,7 +192,38 @@ impl Login {
         }));
         Ok(Login {
             source,
+            extensions: extensions(module, get)?,
             ..Login::new(mechanism, id, Secret::new(secret))
         })
     }
+}
+
+/// Reads Java's `extension_NAME` options and librdkafka's list, which takes precedence.
+fn extensions(module: &Module, get: Lookup<'_>) -> Result<BTreeMap<String, String>, SettingError> {
+    const LIST: &str = "sasl.oauthbearer.extensions";
+    let options = module.options.iter();
+    let of_java = options
+        .filter_map(|(name, value)| Some((JAAS, (name.strip_prefix("extension_")?, &**value))));
+    let list = get(LIST).unwrap_or_default();
+    let pairs = list.split(',').filter(|pair| !pair.trim().is_empty());
+    let listed = pairs.map(|pair| (LIST, pair.split_once('=').unwrap_or((pair, ""))));
+    let checked = of_java.chain(listed).map(|(key, (name, value))| {
+        let (name, value) = (name.trim(), value.trim());
+        // These are the rules of RFC 7628. Other characters could add fields to the message.
+        let is_text = |byte: u8| byte.is_ascii_graphic() || b" \t\r\n".contains(&byte);
+        let why = if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphabetic()) {
+            "must have a name of letters only"
+        } else if name == "auth" {
+            "has the name that is reserved for the token"
+        } else if value.is_empty() || !value.bytes().all(is_text) {
+            "needs a value of printable ASCII characters"
+        } else {
+            return Ok((name.to_owned(), value.to_owned()));
+        };
+        Err(SettingError::new(
+            key,
+            format!("the extension {name:?} {why}"),
+        ))
+    });
+    checked.collect()
 }

@@ -3,7 +3,7 @@
 //! Without credentials, each of these clients would ask its platform's instance metadata service.
 //! None is therefore built without credentials, unless `instance_credentials` is set.
 
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredentialProvider, Checksum};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::{ClientOptions, ObjectStore, RetryConfig};
@@ -49,7 +49,13 @@ pub(super) fn build(service: Service, bucket: &str, options: &Options) -> StoreR
     })
 }
 
-fn s3(bucket: &str, options: &Options) -> StoreResult<Clients> {
+/// Returns the source of the credentials that an S3 client with these options would use.
+pub(super) fn aws_credentials(options: &Options) -> StoreResult<AwsCredentialProvider> {
+    let client = built(s3_builder("unused", options)?.build())?;
+    Ok(client.credentials().clone())
+}
+
+fn s3_builder(bucket: &str, options: &Options) -> StoreResult<AmazonS3Builder> {
     let has = |name: &str| options.text(name).is_some();
     let has_key = has("access_key_id") && has("secret_access_key");
     let mut role = Vec::new();
@@ -87,6 +93,11 @@ fn s3(bucket: &str, options: &Options) -> StoreResult<Clients> {
     for (key, value) in role {
         builder = builder.with_config(key, value);
     }
+    Ok(builder)
+}
+
+fn s3(bucket: &str, options: &Options) -> StoreResult<Clients> {
+    let builder = s3_builder(bucket, options)?;
     let usual = built(builder.clone().build())?;
     let builder = builder.with_credentials(usual.credentials().clone());
     let with_checksums = built(builder.with_checksum_algorithm(Checksum::SHA256).build())?;
