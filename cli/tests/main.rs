@@ -13,6 +13,7 @@ mod columns;
 mod completion;
 mod console;
 mod copied_groups;
+mod dev;
 mod files;
 mod folds;
 mod group;

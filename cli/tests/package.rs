@@ -1,6 +1,7 @@
 //! Installs and starts the packages that `scripts/package` builds from this test's binary.
 
 use ottla_testkit::needs::{SYSTEMD, have};
+use ottla_testkit::process::cache;
 use ottla_testkit::require;
 use std::ffi::OsStr;
 use std::fs;
@@ -31,23 +32,64 @@ fn done(command: &mut Command) -> String {
     said
 }
 
-/// Builds the tarball and the Debian package in `folder`.
-fn packages(folder: &Path) -> (PathBuf, PathBuf) {
+/// Builds the tarball, the Debian package, the wheel, the chart and the checksums in `folder`.
+fn packages(folder: &Path) -> [PathBuf; 5] {
     let mut script = Command::new(root().join("scripts/package"));
     // Maximum compression of a debug build takes a minute.
     script.envs([("GZIP", "-1"), ("DPKG_DEB_COMPRESSOR_LEVEL", "1")]);
+    script.env("OTTLA_WHEEL_COMPRESSION", "1");
     let built = done(script.args(["--binary", OTTLA]).arg(folder));
-    let mut paths = built.lines().map(PathBuf::from);
-    (paths.next().unwrap(), paths.next().unwrap())
+    Vec::from_iter(built.lines().map(PathBuf::from))
+        .try_into()
+        .unwrap()
 }
 
 #[test]
 fn packages_install_start_and_leave_the_records_when_they_go() {
     require!(DPKG);
     let folder = tempfile::tempdir().unwrap();
-    let (tarball, debian) = packages(folder.path());
+    let [tarball, debian, wheel, chart, checksums] = packages(folder.path());
+    let checked = done(
+        Command::new("sha256sum")
+            .current_dir(&folder)
+            .arg("--check")
+            .arg(checksums),
+    );
+    assert_eq!(checked.lines().count(), 4);
+    let described = done(
+        Command::new("tar")
+            .arg("-xOf")
+            .arg(chart)
+            .arg("ottla/Chart.yaml"),
+    );
+    assert!(described.contains(concat!("\nversion: ", env!("CARGO_PKG_VERSION"))));
+    the_wheel_runs_the_examples_of_the_manual(&wheel, &folder.path().join("venv"));
     the_tarball_runs_where_it_is_unpacked(&tarball, folder.path());
     the_debian_package_serves_as_its_user(&debian, folder.path());
+}
+
+fn the_wheel_runs_the_examples_of_the_manual(wheel: &Path, venv: &Path) {
+    require!(PYTHON_CLIENTS);
+    let clients = || Command::new(cache().join("clients/python/bin/python"));
+    let python = venv.join("bin/python");
+    done(clients().args(["-m", "venv", "--without-pip"]).arg(venv));
+    let install = ["install", "--no-index"];
+    done(
+        clients()
+            .args(["-m", "pip", "--python"])
+            .arg(&python)
+            .args(install)
+            .arg(wheel),
+    );
+    // pytest and the client come from the cache. Neither Rust nor Ottla is on the path.
+    let libraries = done(clients().args(["-c", "import site; print(site.getsitepackages()[0])"]));
+    let mut examples = Command::new(python);
+    examples.env_clear().env("PYTHONPATH", libraries.trim());
+    done(
+        examples
+            .arg(root().join("compat-tests/clients/dev/manual.py"))
+            .arg("pytest"),
+    );
 }
 
 fn the_tarball_runs_where_it_is_unpacked(tarball: &Path, folder: &Path) {

@@ -57,12 +57,14 @@ pages! {
     use_clients: "docs/use/clients.md" with_broker;
     use_command_line: "docs/use/command-line.md" with_broker;
     use_erase: "docs/use/erase.md" with_broker;
+    use_faults: "docs/use/faults.md" without_broker;
     use_folds: "docs/use/folds.md" with_broker;
     use_queues: "docs/use/queues.md" with_broker;
     use_rewind: "docs/use/rewind.md" with_broker;
     use_schemas: "docs/use/schemas.md" with_broker;
     use_state: "docs/use/state.md" with_broker;
     use_tables: "docs/use/tables.md" with_tables;
+    use_testing: "docs/use/testing.md" without_broker;
 }
 
 const RUN_ELSEWHERE: &[&str] = &[

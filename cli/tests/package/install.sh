@@ -45,6 +45,16 @@ dpkg --force-confdef --force-confold --install /tmp/newer.deb
 expect "the version after an upgrade" \
     "$(dpkg-query --show --showformat='${Version}' ottla | grep -o '+.*')" +newer
 expect "what is configured after it" "$(tail -n 1 "$config")" log.retention.hours=24
+expect "the configuration's owner and mode" "$(stat -c %U:%G:%a "$config")" root:ottla:640
+
+# A broker without a quorum never reports that it is ready, and systemctl then waits for ever.
+mkdir -p /run/systemd/system /tmp/waiting
+ln -s /bin/true /tmp/waiting/systemctl
+printf '#!/bin/sh\nexec sleep infinity\n' > /tmp/waiting/deb-systemd-invoke
+chmod +x /tmp/waiting/deb-systemd-invoke
+DPKG_MAINTSCRIPT_PACKAGE=ottla PATH="/tmp/waiting:$PATH" \
+    timeout 120 /var/lib/dpkg/info/ottla.postinst configure
+rmdir /run/systemd/system
 
 # As systemd starts it.
 setpriv --reuid=ottla --regid=ottla --init-groups --no-new-privs \

@@ -1,0 +1,111 @@
+"""`ottla dev -- COMMAND`: its exit code, its signals, its seed and what it leaves behind."""
+
+import json
+import os
+import pty
+import signal
+import subprocess
+from pathlib import Path
+
+import pytest
+from driver import OTTLA, PATIENCE, ottla, run, until
+
+
+def is_gone(pid: int) -> bool:
+    try:
+        return ") Z " in Path(f"/proc/{pid}/stat").read_text()
+    except OSError:
+        return True
+
+
+def start(folder: Path, *words: str, stdin: int = subprocess.PIPE) -> subprocess.Popen[str]:
+    return subprocess.Popen(
+        [OTTLA, "dev", "--memory", "-o", "json", *words],
+        cwd=folder,
+        env={**os.environ, "TMPDIR": str(folder)},
+        stdin=stdin,
+        stdout=subprocess.PIPE,
+        text=True,
+    )
+
+
+def broker_pids(dev: subprocess.Popen[str]) -> list[int]:
+    return [it["pid"] for it in json.loads(dev.stdout.readline())["brokers"]]
+
+
+@pytest.mark.parametrize(
+    ("command", "code"),
+    [(["sh", "-c", "exit 42"], 42), (["sh", "-c", "kill -9 $$"], 137), (["/missing"], 127)],
+)
+def test_the_exit_code_is_that_of_the_command(command: list[str], code: int) -> None:
+    assert run("dev", "--memory", "--", *command).returncode == code
+
+
+def test_the_command_has_standard_input_and_output_to_itself() -> None:
+    assert ottla("dev", "--memory", "--", "cat", input="text") == "text"
+
+
+def test_a_cluster_on_free_ports_is_complete_and_finds_its_data_again(tmp_path: Path) -> None:
+    dev = ["dev", "--brokers=3", "--data", tmp_path / "data", "--", OTTLA, "--timeout=60s"]
+    ottla(*dev, "produce", "t", "kept")
+    assert ottla(*dev, "consume", "t", "-n", 1) == "kept\n"
+
+
+@pytest.mark.parametrize("has_terminal", [False, True])
+@pytest.mark.parametrize("sent", [signal.SIGKILL, signal.SIGTERM])
+def test_nothing_is_left_after_a_signal(tmp_path: Path, sent: int, has_terminal: bool) -> None:
+    script = "sleep 600 & echo $$ $!; wait"
+    if has_terminal:
+        # The answer proves that `ottla dev` has finished starting the command.
+        script = f"'{OTTLA}' faults start 1 > /dev/null; {script}"
+    stdin = pty.openpty()[1] if has_terminal else subprocess.PIPE
+    with start(tmp_path, "--faults", "--", "sh", "-c", script, stdin=stdin) as dev:
+        pids = [*broker_pids(dev), *map(int, dev.stdout.readline().split())]
+        assert len(pids) == 3 and list(tmp_path.iterdir())
+        dev.send_signal(sent)
+    until(lambda: all(map(is_gone, pids)) and not list(tmp_path.iterdir()))
+
+
+def test_the_broker_serves_the_command_while_that_handles_a_signal(tmp_path: Path) -> None:
+    script = """trap '"$0" produce t last && exit 9' TERM; echo; while :; do sleep 0.1; done"""
+    with start(tmp_path, "--", "sh", "-c", script, OTTLA) as dev:
+        assert broker_pids(dev) and dev.stdout.readline()
+        dev.terminate()
+        assert dev.wait(PATIENCE) == 9
+
+
+@pytest.mark.parametrize("brokers", [1, 3])
+def test_the_brokers_end_with_standard_input(tmp_path: Path, brokers: int) -> None:
+    with start(tmp_path, "--port=0", f"--brokers={brokers}", "--exit-on-eof") as dev:
+        pids = broker_pids(dev)
+    assert dev.returncode == 0 and len(pids) == brokers and all(map(is_gone, pids))
+
+
+@pytest.mark.parametrize(
+    ("seed", "cause"),
+    [
+        ("topic: []", "unknown field `topic`"),
+        ("topics: [{name: t, partitons: 2}]", "partitons"),
+        ("topics: [{name: t, config: {retention: 1}}]", "retention"),
+        ("schemas: [{subject: s, file: two.jsonl, type: avro}]", "two.jsonl"),
+        ("records: [{topic: t, file: missing.txt}]", "missing.txt"),
+        ("records: [{topic: t, file: two.jsonl}]", "input: lines"),
+        ("records: [{topic: t, file: two.jsonl, input: json}]", "line 2"),
+        ("records: [{topic: t, file: seed.yaml, bootstrap_server: x}]", "bootstrap_server"),
+        ("faults: [{api: Produce, error: NOPE}]", "NOPE"),
+    ],
+)
+def test_a_wrong_seed_is_refused_before_the_command(tmp_path: Path, seed: str, cause: str) -> None:
+    (tmp_path / "two.jsonl").write_text('{"value": "a"}\n{"value": \n')
+    (tmp_path / "seed.yaml").write_text(seed)
+    done = run("dev", "--memory", "--seed", tmp_path / "seed.yaml", "--", "echo", "ran")
+    assert (done.returncode, done.stdout) == (2, "") and cause in done.stderr
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_a_seed_from_windows_is_loaded_before_its_rules(tmp_path: Path, encoding: str) -> None:
+    seed = "records:\r\n- {topic: t, file: t.csv}\r\nfaults:\r\n- {api: Produce, error: 29}\r\n"
+    (tmp_path / "seed.yaml").write_text(seed, encoding)
+    (tmp_path / "t.csv").write_text("key;value\r\nk;Zürich\r\n", encoding)
+    command = ["sh", "-c", '! "$0" produce t x && "$0" consume t -n 1', OTTLA]
+    assert ottla("dev", "--memory", "--seed", tmp_path / "seed.yaml", "--", *command) == "Zürich\n"
