@@ -4,6 +4,8 @@
 //! These tests run the scripts in `docker/` unchanged, outside a container. `scripts/image-test`
 //! builds the last stage and runs it.
 
+mod other_images;
+
 use ottla_testkit::require;
 use std::collections::BTreeMap;
 use std::fs;
@@ -124,6 +126,7 @@ fn started_with(file: Option<&str>, given: &[(&str, &str)]) -> (Vec<String>, Var
     let made = Command::new("chmod").arg("+x").arg(&fake).status().unwrap();
     assert!(made.success());
     let output = shell(folder.path(), &config, &variables(given))
+        .env("OTTLA_IMAGE_ROOT", "/no-image")
         .arg(root().join("docker/run"))
         .output()
         .unwrap();
@@ -185,6 +188,7 @@ fn without_any_variable_the_exposed_ports_are_open_on_all_interfaces() {
         .collect();
     assert_eq!(exposed, ports);
     let data = config.log_dirs[0].display().to_string();
+    let data = data.strip_prefix("/no-image").unwrap();
     assert!(arguments_of("VOLUME")[0].contains(&format!("\"{data}\"")));
 }
 
@@ -316,10 +320,11 @@ fn install_scripts(folder: &Path) {
                 rest.rsplit(' ').next().unwrap(),
                 folder.join("etc").join(target),
             );
+            fs::create_dir_all(target.parent().unwrap()).unwrap();
             // Copy in a child process: a file that this process has open for writing cannot be
             // executed.
-            let copied = Command::new("install")
-                .arg("-D")
+            let copied = Command::new("cp")
+                .arg("-R")
                 .args([root().join(source), target])
                 .status();
             assert!(copied.unwrap().success());
@@ -336,6 +341,7 @@ fn begin(folder: &Path, script: &str, given: &Variables) -> Started {
     let program = Path::new(OTTLA).parent().unwrap();
     let mut bash = shell(program, &folder.join("no.properties"), given);
     let process = bash
+        .env("OTTLA_IMAGE_ROOT", folder)
         .args(["-ec", &script])
         .stdout(Stdio::piped())
         .spawn()
@@ -418,6 +424,7 @@ fn check_test_module(script: &str) {
     for line in [
         "Transitioning from RECOVERY to RUNNING",
         "Kafka Server started",
+        "[KafkaServer id=1] started",
     ] {
         assert!(said.contains(line), "{line}: {said}");
     }
