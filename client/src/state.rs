@@ -253,8 +253,11 @@ impl From<StateError> for Error {
             StateError::NotServed => fault(Reason::StateUnsupported, ErrorKind::Other)
                 .why("the broker is an older Ottla release, or is not Ottla"),
             StateError::Garbled(_) => fault(Reason::MalformedResponse, ErrorKind::Other),
-            StateError::Client(own) if let Some(own) = own.downcast_ref::<Error>() => own.clone(),
-            StateError::Refused { .. } | StateError::GivenUp | StateError::Client(_) => {
+            StateError::Client(own) => own
+                .downcast_ref::<Error>()
+                .cloned()
+                .unwrap_or_else(|| fault(Reason::StateRebuildFailed, ErrorKind::Other)),
+            StateError::Refused { .. } | StateError::GivenUp => {
                 fault(Reason::StateRebuildFailed, ErrorKind::Other)
             }
         }

@@ -38,17 +38,19 @@ impl ClientOptions {
             speaks_for,
             ..
         } = &self.access;
-        let (who, user) = match login {
-            _ if let Some(user) = speaks_for => (user.principal.to_string(), user.principal.name()),
-            Some(login) if login.by_token || login.source.is_some() || login.signer.is_some() => {
+        let (who, user) = match (speaks_for, login) {
+            (Some(user), _) => (user.principal.to_string(), user.principal.name()),
+            (None, Some(login))
+                if login.by_token || login.source.is_some() || login.signer.is_some() =>
+            {
                 ("the token's user".to_owned(), "USER")
             }
-            Some(login) => (format!("User:{}", login.user), login.user.as_str()),
-            None if tls.is_some() => {
+            (None, Some(login)) => (format!("User:{}", login.user), login.user.as_str()),
+            (None, None) if tls.is_some() => {
                 let who = "the certificate's user (without one, User:ANONYMOUS)";
                 (who.to_owned(), "USER")
             }
-            None => ("User:ANONYMOUS".to_owned(), "ANONYMOUS"),
+            (None, None) => ("User:ANONYMOUS".to_owned(), "ANONYMOUS"),
         };
         let word = operation.to_lowercase();
         let user = shell_word(user);

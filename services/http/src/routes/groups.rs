@@ -348,8 +348,10 @@ pub(crate) async fn reset(
         let kind = view.offset_kind();
         let current = kind.read(cluster, &group)?;
         let partitions: BTreeSet<At> = match reset.topic {
-            None if let Target::Each(listed) = &target => listed.keys().cloned().collect(),
-            None => current.keys().cloned().collect(),
+            None => match &target {
+                Target::Each(listed) => listed.keys().cloned().collect(),
+                _ => current.keys().cloned().collect(),
+            },
             Some(topic) => {
                 let metadata = cluster.existing_topics(std::slice::from_ref(&topic))?;
                 let partitions = metadata.iter().flat_map(|metadata| &metadata.partitions);
