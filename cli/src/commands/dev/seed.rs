@@ -37,6 +37,8 @@ const RECORD_OPTIONS: &[&str] = &[
     "value_schema",
     "value_message",
 ];
+const SWITCHES: &[&str] = &["normalize", "tombstone", "new_timestamps"];
+const NUMBERS: &[&str] = &["partition", "key_schema", "value_schema"];
 
 type Options = BTreeMap<String, Value>;
 
@@ -171,6 +173,12 @@ impl RecordsEntry {
             .extension()
             .unwrap_or_default()
             .to_ascii_lowercase();
+        let is_table = !has_format || options.get("input").is_some_and(|it| it == "csv");
+        if is_table && extension == "tsv" {
+            options
+                .entry("separator".to_owned())
+                .or_insert_with(|| json!("\t"));
+        }
         match extension.to_str().filter(|_| !has_format) {
             Some("csv" | "tsv") => drop(options.insert("input".to_owned(), json!("csv"))),
             Some("json" | "jsonl" | "ndjson") => {
@@ -206,18 +214,21 @@ impl Step {
                 ));
             }
             let flag = format!("--{}", option.replace('_', "-"));
+            let is_switch = SWITCHES.contains(&option.as_str());
+            let is_number = NUMBERS.contains(&option.as_str());
             let values = value
                 .as_array()
-                .map_or(std::slice::from_ref(value), Vec::as_slice);
+                .map_or_else(|| std::slice::from_ref(value), Vec::as_slice);
             for value in values {
                 arguments.push(match value {
-                    Value::Null | Value::Bool(false) => continue,
-                    Value::Bool(true) => flag.clone(),
+                    Value::Bool(false) if is_switch => continue,
+                    Value::Bool(true) if is_switch => flag.clone(),
                     Value::String(text) => format!("{flag}={text}"),
-                    Value::Number(number) => format!("{flag}={number}"),
+                    Value::Number(number) if is_number => format!("{flag}={number}"),
+                    // YAML reads `+420` as 420 and `1.10` as 1.1, which would be other keys.
                     _ => {
                         return Err(format!(
-                            "{name}: `{option}` must be text or a list of texts"
+                            "{name}: `{option}` must be text or a list of texts; put it in quotes"
                         ));
                     }
                 });
