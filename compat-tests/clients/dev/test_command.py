@@ -18,12 +18,15 @@ def is_gone(pid: int) -> bool:
         return True
 
 
-def start(folder: Path, *words: str, stdin: int = subprocess.PIPE) -> subprocess.Popen[str]:
+def start(folder: Path, *words: str, terminal: int | None = None) -> subprocess.Popen[str]:
+    # The first terminal that the leader of a session opens becomes its controlling terminal.
+    attach = ["sh", "-c", ': < "$0"; exec "$@"', os.ttyname(terminal)] if terminal else []
     return subprocess.Popen(
-        [OTTLA, "dev", "--memory", "-o", "json", *words],
+        [*attach, OTTLA, "dev", "--memory", "-o", "json", *words],
         cwd=folder,
         env={**os.environ, "TMPDIR": str(folder)},
-        stdin=stdin,
+        start_new_session=True,
+        stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         text=True,
     )
@@ -52,18 +55,38 @@ def test_a_cluster_on_free_ports_is_complete_and_finds_its_data_again(tmp_path: 
 
 
 @pytest.mark.parametrize("has_terminal", [False, True])
-@pytest.mark.parametrize("sent", [signal.SIGKILL, signal.SIGTERM])
-def test_nothing_is_left_after_a_signal(tmp_path: Path, sent: int, has_terminal: bool) -> None:
-    script = "sleep 600 & echo $$ $!; wait"
-    if has_terminal:
-        # The answer proves that `ottla dev` has finished starting the command.
-        script = f"'{OTTLA}' faults start 1 > /dev/null; {script}"
-    stdin = pty.openpty()[1] if has_terminal else subprocess.PIPE
-    with start(tmp_path, "--faults", "--", "sh", "-c", script, stdin=stdin) as dev:
-        pids = [*broker_pids(dev), *map(int, dev.stdout.readline().split())]
-        assert len(pids) == 3 and list(tmp_path.iterdir())
-        dev.send_signal(sent)
-    until(lambda: all(map(is_gone, pids)) and not list(tmp_path.iterdir()))
+@pytest.mark.parametrize("sent", [signal.SIGKILL, signal.SIGTERM, None])
+def test_nothing_is_left(tmp_path: Path, sent: int | None, has_terminal: bool) -> None:
+    # `timeout` starts a process group of its own, and its parent exits at once.
+    script = """sleep 600 & echo $$ $!
+        (timeout 600 sh -c 'echo $$ $PPID; exec sleep 600' &); read line"""
+    terminal = pty.openpty()[1] if has_terminal else None
+    with start(tmp_path, "--faults", "--", "sh", "-c", script, terminal=terminal) as dev:
+        pids = broker_pids(dev)
+        pids += map(int, (dev.stdout.readline() + dev.stdout.readline()).split())
+        assert len(pids) == 5 and list(tmp_path.iterdir())
+        if sent:
+            dev.send_signal(sent)
+        else:
+            dev.stdin.close()
+        until(lambda: all(map(is_gone, pids)) and not list(tmp_path.iterdir()))
+
+
+def test_a_daemon_survives(tmp_path: Path) -> None:
+    script = "exec 3<&0; setsid sh -c 'echo; read line <&3; echo alive >&2' 2> said & exit"
+    with start(tmp_path, "--", "sh", "-c", f"({script}) | head -n 1") as dev:
+        assert dev.wait(PATIENCE) == 0
+    until(lambda: (tmp_path / "said").read_text() == "alive\n")
+
+
+def test_the_command_reads_the_terminal_while_its_input_is_a_pipe(tmp_path: Path) -> None:
+    keyboard, terminal = pty.openpty()
+    os.write(keyboard, b"7\n")
+    dev = start(tmp_path, "--", "sh", "-c", "read code < /dev/tty; exit $code", terminal=terminal)
+    try:
+        assert dev.wait(PATIENCE) == 7
+    finally:
+        dev.kill()
 
 
 def test_the_broker_serves_the_command_while_that_handles_a_signal(tmp_path: Path) -> None:
@@ -92,6 +115,8 @@ def test_the_brokers_end_with_standard_input(tmp_path: Path, brokers: int) -> No
         ("records: [{topic: t, file: two.jsonl}]", "input: lines"),
         ("records: [{topic: t, file: two.jsonl, input: json}]", "line 2"),
         ("records: [{topic: t, file: seed.yaml, bootstrap_server: x}]", "bootstrap_server"),
+        ("records: [{topic: t, file: seed.yaml, key: +420}]", "quotes"),
+        ("records: [{topic: t, file: seed.yaml, key: false}]", "quotes"),
         ("faults: [{api: Produce, error: NOPE}]", "NOPE"),
     ],
 )
@@ -109,3 +134,11 @@ def test_a_seed_from_windows_is_loaded_before_its_rules(tmp_path: Path, encoding
     (tmp_path / "t.csv").write_text("key;value\r\nk;Zürich\r\n", encoding)
     command = ["sh", "-c", '! "$0" produce t x && "$0" consume t -n 1', OTTLA]
     assert ottla("dev", "--memory", "--seed", tmp_path / "seed.yaml", "--", *command) == "Zürich\n"
+
+
+def test_the_columns_of_a_tsv_file_are_separated_only_by_tabs(tmp_path: Path) -> None:
+    (tmp_path / "seed.yaml").write_text("records: [{topic: t, file: t.tsv, key_column: id}]")
+    (tmp_path / "t.tsv").write_text("id\tstreet, city, country\n1\ta, b, c\n")
+    command = [OTTLA, "consume", "t", "-n", 1]
+    value = ottla("dev", "--memory", "--seed", tmp_path / "seed.yaml", "--", *command)
+    assert json.loads(value) == {"id": "1", "street, city, country": "a, b, c"}

@@ -10,7 +10,7 @@ use crate::sockets::connect;
 
 const HEAD_BYTES_MAX: u64 = 512 << 10;
 const STOPPED: &[u8] =
-    b"HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\n\r\nThis broker is stopped.\n";
+    b"HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\n\r\nThis broker is not running.\n";
 
 pub(crate) async fn serve(client: TcpStream, routes_port: u16, broker_port: u16) -> io::Result<()> {
     client.set_nodelay(true)?;

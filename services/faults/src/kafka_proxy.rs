@@ -70,8 +70,9 @@ pub(crate) async fn serve(
     let (from_client, to_client) = client.split();
     let (from_broker, to_broker) = broker.split();
     let (expect, expected) = mpsc::channel(IN_FLIGHT_MAX);
+    let requests = pass_requests(from_client, to_broker, expect, &shared, broker_id);
     tokio::select! {
-        Err(error) = pass_requests(from_client, to_broker, expect, &shared, broker_id) => Err(error),
+        Err(error) = requests => Err(error),
         ended = pass_responses(from_broker, to_client, expected, &shared) => ended,
     }
 }

@@ -12,6 +12,19 @@ use rustix::process::{Pid, Signal};
 /// A shell function that lists a process and its descendants.
 const TREE: &str = "tree() { echo $1; for child in $(pgrep -P $1); do tree $child; done; }";
 
+/// This variable identifies the processes of one command, even after their parent has exited.
+pub(super) const RUN_VARIABLE: &str = "OTTLA_DEV_RUN";
+
+/// A shell function that lists the processes with an environment entry, where `/proc` exists. It
+/// leaves out other sessions, because a daemon such as Gradle's also serves other commands.
+const MARKED: &str = r#"
+    session() { read -r stat < /proc/$1/stat && set -- ${stat##*) } && echo $4; }
+    marked() {
+        for found in $(grep -lF "$1" /proc/[0-9]*/environ | cut -d / -f 3); do
+            [ "$(session $found)" = "$(session $$)" ] && tree $found
+        done
+    }"#;
+
 /// Signals a process that has no process group of its own, and its descendants.
 pub(super) fn signal_tree(process: &Child, signal: Signal) {
     let script = format!("{TREE}; kill -{} $(tree {})", signal.as_raw(), process.id());
@@ -23,6 +36,7 @@ fn shell(script: &str) -> Command {
     let mut shell = Command::new("/bin/sh");
     shell
         .args(["-c", script])
+        .env_clear()
         .env("PATH", format!("/usr/bin:/bin:{path}"));
     shell.stdout(Stdio::null()).stderr(Stdio::null());
     shell
@@ -37,12 +51,18 @@ impl Cleanup {
         Cleanup::start(r#"rm -rf "$1"; sleep 1; rm -rf "$1""#, folder.as_os_str())
     }
 
-    /// Kills the shell's own process group, and the tree of a process that is named later.
-    pub(super) fn kill_processes() -> io::Result<Cleanup> {
-        Cleanup::start(
-            &format!("{TREE}; kill -s KILL -- ${{pid:+$(tree $pid) -$pid}} 0"),
-            "".as_ref(),
-        )
+    /// Kills the shell's own process group, the tree of a process that is named later, and the
+    /// processes that have `run_id` in [`RUN_VARIABLE`].
+    pub(super) fn kill_processes(run_id: &str) -> io::Result<Cleanup> {
+        let targets = format!("${{pid:+$(tree $pid) -$pid}} $(marked {RUN_VARIABLE}=$1) 0");
+        let script = format!("{TREE}; {MARKED}; kill -s KILL -- {targets}");
+        Cleanup::start(&script, run_id.as_ref())
+    }
+
+    /// Cleans up now, and waits until that is done.
+    pub(super) fn run(&mut self) {
+        // Waiting closes the pipe.
+        let _ = self.0.wait();
     }
 
     pub(super) fn group(&self) -> Pid {

@@ -1,15 +1,16 @@
 //! The user's command in `ottla dev -- COMMAND`.
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal as _};
+use std::fs::File;
+use std::io;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{Child, Command};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use rustix::process::{Pid, Signal, getpgid, kill_process_group};
 
 use super::addresses::Addresses;
-use super::cleanup::{Cleanup, signal_tree};
+use super::cleanup::{Cleanup, RUN_VARIABLE, signal_tree};
 
 /// The time that the command has to end after SIGTERM.
 const GRACE: Duration = Duration::from_secs(10);
@@ -31,9 +32,13 @@ impl UserCommand {
     ) -> io::Result<UserCommand> {
         let mut command = Command::new(program);
         addresses.pass_to(command.args(arguments));
-        let has_own_group = !io::stdin().is_terminal();
+        // A password prompt reads from the terminal even if standard input is a pipe.
+        let has_own_group = File::open("/dev/tty").is_err();
+        let started = UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
+        let run_id = format!("{}-{started}", std::process::id());
+        command.env(RUN_VARIABLE, &run_id);
         // The cleanup exists first, so that the command never runs without it.
-        let mut cleanup = Cleanup::kill_processes()?;
+        let mut cleanup = Cleanup::kill_processes(&run_id)?;
         if has_own_group {
             command.process_group(cleanup.group().as_raw_pid());
         }
@@ -77,6 +82,8 @@ impl UserCommand {
 
 impl Drop for UserCommand {
     fn drop(&mut self) {
+        self.cleanup.run();
+        // The command may have killed the cleanup's shell.
         for group in [self.cleanup.group(), Pid::from_child(&self.child)] {
             let _ = kill_process_group(group, Signal::KILL);
         }
