@@ -152,9 +152,15 @@ bitnami_settings() {
     bitnami_sasl
 }
 
-# As in that image, existing data keeps its cluster id.
+# As in that image, existing data keeps its cluster id and its SCRAM users.
 bitnami_first_start() {
-    is_new || return 0
+    if ! is_new; then
+        [ "${#format_arguments[@]}" = 0 ] ||
+            warn "SCRAM keeps the stored users and passwords, even if KAFKA_CLIENT_USERS or" \
+                "KAFKA_CLIENT_PASSWORDS has changed; change them with 'ottla user', or set" \
+                "KAFKA_CFG_SASL_ENABLED_MECHANISMS=PLAIN"
+        return 0
+    fi
     local script
     [ -n "${CLUSTER_ID:-}" ] ||
         default ottla.cluster.id "${bitnami[KRAFT_CLUSTER_ID]:-${bitnami[CLUSTER_ID]}}"

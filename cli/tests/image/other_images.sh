@@ -143,11 +143,12 @@ users() {
     local password='a"b\c&*' mechanism map=MY_APPS:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT
     echo "first,$password" > passwords
     # The second start finds a formatted directory.
-    for _ in 1 2; do
+    for warnings in 0 1; do
         start "KAFKA_CFG_LISTENERS=MY_APPS://$address,CONTROLLER://$controller" \
             "KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP=$map" \
             KAFKA_CFG_NODE_ID=0 "KAFKA_CFG_CONTROLLER_QUORUM_VOTERS=0@$controller" \
             KAFKA_CLIENT_USERS=ann,bob KAFKA_CLIENT_PASSWORDS_FILE=passwords
+        [ "$(grep -c 'SCRAM keeps' log)" = "$warnings" ] || fail "expected $warnings warnings"
         for mechanism in PLAIN SCRAM-SHA-{256,512}; do
             logs_in "$mechanism" bob "$password"
         done
