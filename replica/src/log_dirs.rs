@@ -391,15 +391,13 @@ pub fn is_device_error(error: &io::Error) -> bool {
         Errno::NXIO,
         Errno::NODEV,
         Errno::STALE,
-        Errno::UCLEAN,
-        Errno::REMOTEIO,
         Errno::SHUTDOWN,
         Errno::NOTCONN,
-        Errno::NOMEDIUM,
     ];
     let code = error.raw_os_error();
     device
         .iter()
+        .chain(ottla_os::DEVICE_ERRORS)
         .any(|device| code == Some(device.raw_os_error()))
 }
 

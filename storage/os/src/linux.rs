@@ -22,6 +22,9 @@ use crate::{CachedRead, FileSystem};
 /// Whether this build uses the fallbacks. [`populate`] and [`send_file`] then always fail.
 pub const IS_PORTABLE: bool = false;
 
+/// The errors of a failed device or file system that POSIX does not define.
+pub const DEVICE_ERRORS: &[Errno] = &[Errno::UCLEAN, Errno::REMOTEIO, Errno::NOMEDIUM];
+
 /// Delays a small write to a socket until the next one, so that they share a packet.
 pub const SEND_MORE: SendFlags = SendFlags::MORE;
 

@@ -17,6 +17,8 @@ use crate::{CachedRead, FileSystem};
 
 pub const IS_PORTABLE: bool = true;
 
+pub const DEVICE_ERRORS: &[Errno] = &[];
+
 pub const SEND_MORE: SendFlags = SendFlags::empty();
 
 pub fn file_system(_folder: BorrowedFd<'_>) -> FileSystem {
