@@ -46,6 +46,13 @@ pub fn put_line(cells: &[Option<&[u8]>], into: &mut Vec<u8>) {
     into.push(b'\n');
 }
 
+/// Adds cells to the row that was appended last.
+pub fn extend_line(cells: &[Option<Vec<u8>>], into: &mut Vec<u8>) {
+    into.pop();
+    into.push(b',');
+    put_line(&Vec::from_iter(cells.iter().map(Option::as_deref)), into);
+}
+
 /// Whether a spreadsheet would evaluate the text as a formula, or the text starts like an escaped
 /// or base64 cell.
 fn needs_apostrophe(text: &str) -> bool {

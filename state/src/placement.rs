@@ -49,7 +49,8 @@ impl Placements {
         self
     }
 
-    pub(crate) fn agree(all: impl Iterator<Item = Placements>) -> bool {
+    /// Whether one partitioner is consistent with all of the sets.
+    pub fn agree(all: impl Iterator<Item = Placements>) -> bool {
         all.reduce(Placements::and)
             .is_none_or(|all| all.fitting != 0)
     }

@@ -152,7 +152,8 @@ fn consume(args: &ConsumeArgs, client: &ClientArgs) -> Outcome {
         ),
         None => args.exit_at_end.then_some(ReadPosition::End),
     };
-    let mut printer = Printer::new(args.format.as_deref(), client.output)?;
+    let mut printer = Printer::new(args.format.as_deref(), client.output)?
+        .with_schema_columns(args.decode.is_demanded());
     let feed = Feed {
         topics: args.topics.clone(),
         partitions: args.partitions.clone(),

@@ -39,6 +39,11 @@ impl DecodeArgs {
         no_decode: false,
     };
 
+    /// Returns whether `--decode` is given.
+    pub(crate) fn is_demanded(&self) -> bool {
+        self.decode
+    }
+
     /// Returns whether `--no-decode` is given.
     pub(crate) fn is_refused(&self) -> bool {
         self.no_decode

@@ -1,5 +1,5 @@
 //! Keys and values decoded with a schema. The decoded form is kept next to the raw bytes and is
-//! used only for display: producing, copying and digests use the bytes.
+//! used for display and by imports: producing, copying and digests use the bytes.
 
 use serde::{Serialize, Serializer};
 use serde_json::Value;
@@ -7,10 +7,32 @@ use serde_json::value::RawValue;
 
 use super::Text;
 
+/// The fields of a decoded export with which an import encodes the record again.
+pub const SCHEMA_COLUMNS: [&str; 4] = [
+    "key_schema_id",
+    "key_bytes",
+    "value_schema_id",
+    "value_message",
+];
+
+/// Returns the cells of [`SCHEMA_COLUMNS`].
+pub fn schema_cells([key, value]: [Shown<'_>; 2]) -> [Option<Vec<u8>>; 4] {
+    let id = |part: Shown<'_>| Some(part.schema_id()?.to_string().trim_matches('"').into());
+    let key_bytes = key.json.and(key.bytes).map(Vec::from);
+    [
+        id(key),
+        key_bytes,
+        id(value),
+        value.message().map(Vec::from),
+    ]
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Json {
     /// A number, or a GUID as a string.
     pub schema_id: Value,
+    /// The Protobuf message type, unless it is the first in the schema.
+    pub message: Option<String>,
     /// The decoded JSON, on one line.
     pub text: String,
     /// Embed the JSON as a string in other JSON, for parsers that would round its numbers.
@@ -51,6 +73,10 @@ impl<'a> Shown<'a> {
         self.json.map(|json| &json.schema_id)
     }
 
+    fn message(self) -> Option<&'a str> {
+        self.json?.message.as_deref()
+    }
+
     /// Whether `typed` equals the raw bytes or the decoded JSON. A JSON string also matches without
     /// its quotes.
     pub(super) fn is(self, typed: &str) -> bool {
@@ -82,6 +108,8 @@ pub(crate) struct SchemaFields<'a> {
     key_bytes: Option<Text<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value_schema_id: Option<&'a Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_message: Option<&'a str>,
 }
 
 impl<'a> SchemaFields<'a> {
@@ -90,6 +118,7 @@ impl<'a> SchemaFields<'a> {
             key_schema_id: key.schema_id(),
             key_bytes: key.json.map(|_| Text(key.bytes)),
             value_schema_id: value.and_then(Shown::schema_id),
+            value_message: value.and_then(Shown::message),
         }
     }
 }

@@ -8,6 +8,73 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use super::Record;
+use super::decoded::{Decoded, Json};
+
+/// The content of a record in JSON, as the command line and HTTP read it.
+pub struct Content<'a> {
+    pub key: Option<&'a RawValue>,
+    pub value: &'a RawValue,
+    pub headers: Option<&'a RawValue>,
+    pub key_schema_id: Option<&'a RawValue>,
+    pub key_bytes: Option<&'a RawValue>,
+    pub value_schema_id: Option<&'a RawValue>,
+    pub value_message: Option<&'a RawValue>,
+}
+
+impl Content<'_> {
+    /// Returns the record. Its parts in `decoded` must be encoded before it is produced.
+    pub fn record(&self) -> Result<Record, String> {
+        let part = |json: Option<&RawValue>, id: Option<&RawValue>| match id {
+            Some(_) => Ok(json.map(|json| json.get().into())),
+            None => bytes(json),
+        };
+        let mut record = Record::new(
+            part(self.key, self.key_schema_id)?,
+            part(Some(self.value), self.value_schema_id)?,
+        );
+        record.headers = self.headers.map_or(Ok(Vec::new()), headers)?;
+        let cells = [
+            bytes(self.key_schema_id)?,
+            bytes(self.key_bytes)?,
+            bytes(self.value_schema_id)?,
+            bytes(self.value_message)?,
+        ];
+        mark_decoded(&mut record, cells)?;
+        Ok(record)
+    }
+}
+
+/// The inverse of [`super::decoded::schema_cells`], for a record that has the exported texts as its
+/// key and value.
+pub fn mark_decoded(record: &mut Record, cells: [Option<Vec<u8>>; 4]) -> Result<(), String> {
+    let [key_id, key_bytes, value_id, message] = cells;
+    let text = |bytes| String::from_utf8(bytes).map_err(|_| "a decoded record must be UTF-8");
+    let json = |part: &Option<Vec<u8>>, id: Option<Vec<u8>>, message| -> Result<_, String> {
+        let (Some(part), Some(id)) = (part, id) else {
+            return Ok(None);
+        };
+        let id = text(id)?;
+        Ok(Some(Box::new(Json {
+            schema_id: id
+                .trim()
+                .parse::<i32>()
+                .map_or_else(|_| id.trim().into(), Into::into),
+            message,
+            text: text(part.clone())?,
+            is_quoted: false,
+        })))
+    };
+    record.decoded = Decoded {
+        key: json(&record.key, key_id, None)?,
+        value: json(&record.value, value_id, message.map(text).transpose()?)?,
+    };
+    if record.decoded.key.is_some() && key_bytes.is_some() {
+        record.key = key_bytes;
+    }
+    Ok(())
+}
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Header<'a> {

@@ -1,10 +1,14 @@
-//! `?key_schema` and `?value_schema`: encodes the JSON of produced records with a schema of this
-//! node's registry that the user may read.
+//! Encodes the JSON of produced records with a schema of this node's registry that the user may
+//! read: for `?key_schema` and `?value_schema`, and for exported records.
+
+use std::sync::Arc;
 
 use axum::http::StatusCode;
 use ottla_client::record::Record;
 use ottla_protocol::schema_id::{Part, SchemaId};
 use ottla_registry::encoder::Encoder;
+use ottla_registry::import::{Rule, Subjects};
+use ottla_schema::Schema;
 
 use crate::input::too_large;
 use crate::limits::LARGE_BODY_BYTES_MAX;
@@ -59,26 +63,44 @@ pub(crate) fn encoder(
     })
 }
 
-/// Replaces one part of each record with its encoding. A missing key and a tombstone stay `null`.
-pub(crate) fn encode(encoder: &Encoder, records: &mut [Record]) -> Answer<()> {
+impl Subjects for &UserSession {
+    fn latest(&mut self, subject: &str) -> Result<Option<i32>, String> {
+        match self.latest_schema_id(subject) {
+            Err(error) if error.error_code.status() >= 500 => Err(error.message),
+            found => Ok(found.ok()),
+        }
+    }
+
+    fn has(&mut self, subject: &str, id: SchemaId) -> Result<bool, String> {
+        Ok(self.registry.belongs(id, subject) == Some(true))
+    }
+
+    fn schema(&mut self, subject: &str, id: SchemaId) -> Result<Arc<Schema>, String> {
+        UserSession::schema(self, id, subject).map_err(|error| error.message)
+    }
+}
+
+/// Applies the schema rule to one part of each record. A missing key and a tombstone stay `null`.
+/// With `uses_subject`, exported records are encoded with the topic's subject. Blocking.
+pub(crate) fn encode(
+    mut rule: Rule<&UserSession>,
+    uses_subject: bool,
+    records: &mut [Record],
+) -> Answer<()> {
     let is_single = records.len() == 1;
     let mut size_bytes = 0;
     for (number, record) in (1..).zip(records) {
-        let part = match encoder.part {
-            Part::Key => &mut record.key,
-            Part::Value => &mut record.value,
-        };
-        let Some(json) = part else { continue };
-        *json = encoder.encode(json).map_err(|why| {
-            let detail = if is_single {
-                why
-            } else {
-                format!("message {number}: {why}")
-            };
-            let hint = "correct the message; nothing was stored";
-            Problem::new(StatusCode::BAD_REQUEST, "E1612", detail, hint)
-        })?;
-        size_bytes += json.len();
+        rule.apply(record, uses_subject && record.offset >= 0)
+            .map_err(|why| {
+                let detail = if is_single {
+                    why
+                } else {
+                    format!("message {number}: {why}")
+                };
+                let hint = "correct the message; nothing was stored";
+                Problem::new(StatusCode::BAD_REQUEST, "E1612", detail, hint)
+            })?;
+        size_bytes += record.size_bytes();
         if size_bytes > ENCODED_BYTES_MAX {
             return Err(too_large(ENCODED_BYTES_MAX));
         }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use ottla_client::record::Record;
-use ottla_client::record::from_json::{bytes, headers};
+use ottla_client::record::from_json::Content;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
@@ -14,14 +14,14 @@ use crate::problem::{Answer, Problem};
 
 pub(crate) const MESSAGES_MAX: usize = 10_000;
 
-/// One message, or several in `messages`, or one such object per line. In a key or a value, a
-/// string is stored as UTF-8, `{"base64": "..."}` as the decoded bytes, and any other JSON exactly
-/// as written.
+/// One message, or several in `messages` or in an array, or one such object per line. In a key or a
+/// value, a string is stored as UTF-8, `{"base64": "..."}` as the decoded bytes, and any other JSON
+/// exactly as written.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Message<'a> {
     /// The key. It determines the partition in the same way as in Kafka's Java client.
-    #[serde(borrow)]
+    #[serde(borrow, default, deserialize_with = "keep_null")]
     #[schemars(with = "Option<serde_json::Value>")]
     key: Option<&'a RawValue>,
     /// The value. `null` is a tombstone.
@@ -44,13 +44,33 @@ pub(crate) struct Message<'a> {
     messages: Option<Vec<&'a RawValue>>,
     /// Writes the request as one transaction, and aborts any transaction still open under this id.
     transaction_id: Option<String>,
-    // Accepted so that a consumed record can be produced again unchanged.
-    #[serde(rename = "topic")]
+    /// The topic that an exported record is from.
+    topic: Option<String>,
+    /// Marks an exported record. It is encoded if the topic has a schema, and is placed by its key
+    /// if the topic has other partitions.
+    offset: Option<i64>,
+    /// The schema with which `?decode` decoded the key, which is encoded again.
+    #[serde(borrow)]
+    #[schemars(with = "Option<serde_json::Value>")]
+    key_schema_id: Option<&'a RawValue>,
+    /// The bytes of a decoded key. They are stored unless the key was edited.
+    #[serde(borrow)]
+    #[schemars(with = "Option<serde_json::Value>")]
+    key_bytes: Option<&'a RawValue>,
+    /// The schema with which `?decode` decoded the value, which is encoded again.
+    #[serde(borrow)]
+    #[schemars(with = "Option<serde_json::Value>")]
+    value_schema_id: Option<&'a RawValue>,
+    /// The Protobuf message type of a decoded value.
+    #[serde(borrow)]
+    #[schemars(with = "Option<String>")]
+    value_message: Option<&'a RawValue>,
+    #[serde(rename = "since")]
     #[schemars(description = "Ignored.")]
-    _topic: Option<String>,
-    #[serde(rename = "offset")]
+    _since: Option<i64>,
+    #[serde(rename = "delivery_count")]
     #[schemars(description = "Ignored.")]
-    _offset: Option<i64>,
+    _delivery_count: Option<i64>,
 }
 
 /// Distinguishes `null` from an omitted value. An omitted value is a mistake, and must not delete a
@@ -72,6 +92,10 @@ impl ProduceBody {
         for json in serde_json::Deserializer::from_slice(body).into_iter::<&RawValue>() {
             let json =
                 json.map_err(|why| Problem::usage(format!("the body is not valid JSON: {why}")))?;
+            if let Ok(messages) = serde_json::from_str::<Vec<&RawValue>>(json.get()) {
+                parsed.add_all(messages)?;
+                continue;
+            }
             let mut message: Message<'_> = object(json.get().as_bytes(), "the body")?;
             if let Some(id) = message.transaction_id.take()
                 && *parsed.transaction_id.get_or_insert_with(|| id.clone()) != id
@@ -84,15 +108,14 @@ impl ProduceBody {
                 parsed.add(&message)?;
                 continue;
             };
-            let raw = message.key.or(message.value).or(message.headers);
+            let key = message.key.filter(|key| key.get() != "null");
+            let raw = key.or(message.value).or(message.headers);
             if raw.is_some() || message.partition.is_some() || message.timestamp.is_some() {
                 return Err(Problem::usage(
                     "only transaction_id is allowed next to messages",
                 ));
             }
-            for one in messages {
-                parsed.add(&object(one.get().as_bytes(), "one of the messages")?)?;
-            }
+            parsed.add_all(messages)?;
         }
         if parsed.records.is_empty() {
             return Err(Problem::usage(
@@ -100,6 +123,13 @@ impl ProduceBody {
             ));
         }
         Ok(parsed)
+    }
+
+    fn add_all(&mut self, messages: Vec<&RawValue>) -> Answer<()> {
+        for one in messages {
+            self.add(&object(one.get().as_bytes(), "one of the messages")?)?;
+        }
+        Ok(())
     }
 
     fn add(&mut self, message: &Message<'_>) -> Answer<()> {
@@ -127,13 +157,21 @@ impl Message<'_> {
         let value = self
             .value
             .ok_or(r#"it has no value; a tombstone has "value": null"#)?;
+        let content = Content {
+            key: self.key,
+            value,
+            headers: self.headers,
+            key_schema_id: self.key_schema_id,
+            key_bytes: self.key_bytes,
+            value_schema_id: self.value_schema_id,
+            value_message: self.value_message,
+        };
         Ok(Record {
             partition: self.partition.unwrap_or(-1),
             timestamp_ms: self.timestamp.unwrap_or(-1),
-            key: bytes(self.key)?,
-            value: bytes(Some(value))?,
-            headers: self.headers.map(headers).transpose()?.unwrap_or_default(),
-            ..Record::default()
+            topic: self.topic.clone().unwrap_or_default(),
+            offset: self.offset.unwrap_or(-1),
+            ..content.record()?
         })
     }
 }
@@ -179,6 +217,10 @@ impl JsonSchema for RecordSchema {
                 "key_schema_id": id,
                 "key_bytes": bytes,
                 "value_schema_id": id,
+                "value_message": {
+                    "type": "string",
+                    "description": "The Protobuf type of a decoded value, unless it is the first.",
+                },
                 "headers": {
                     "type": "array",
                     "items": {"type": "object", "properties": {"key": bytes, "value": bytes}},

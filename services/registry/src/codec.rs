@@ -3,6 +3,8 @@
 //! Any bytes may look like a schema id, so decoding never fails: data that does not decode is left
 //! unchanged. Each schema is requested once, and unsuccessful lookups are rate limited.
 
+mod values;
+
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,7 +13,7 @@ use ottla_client::record::Record;
 use ottla_client::record::decoded::{Decoded, Json};
 use ottla_client::row::{Headers, Row};
 use ottla_protocol::schema_id::{Part, SchemaId};
-use ottla_schema::Schema;
+use ottla_schema::{Format, Schema};
 
 const SCHEMAS_MAX: usize = 2_000;
 /// After this many unknown ids, no further ids are looked up until the failures expire.
@@ -209,6 +211,7 @@ impl Decoder {
                 SchemaId::Number(number) => number.into(),
                 SchemaId::Guid(guid) => guid.to_string().into(),
             },
+            message: message_of(&schema, rest),
             text,
             is_quoted: self.is_quoted,
         }))
@@ -268,6 +271,20 @@ impl Decoder {
             .get_or_insert_with(|| source.subjects(number, &subject_of(topic, Part::Key)));
         Some(may_be_for_keys_of(topic, subjects))
     }
+}
+
+/// Returns the Protobuf message type that the bytes after a schema id select, unless it is the
+/// first in the schema.
+pub(crate) fn message_of(schema: &Schema, payload: &[u8]) -> Option<String> {
+    if schema.format() != Format::Protobuf || payload.first() == Some(&0) {
+        return None;
+    }
+    let mut names = schema.record_names().into_iter();
+    names.find(|name| {
+        schema
+            .value_prefix(Some(name))
+            .is_ok_and(|it| payload.starts_with(&it))
+    })
 }
 
 /// Returns whether a schema with these subjects may be a key schema of the topic.

@@ -12,6 +12,7 @@ mod contract;
 pub mod encoder;
 mod error;
 mod follower;
+pub mod import;
 mod index;
 mod lookups;
 mod parsed;

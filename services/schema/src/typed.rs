@@ -159,6 +159,15 @@ impl Reader {
         Reader { schema, plan }
     }
 
+    /// Returns the shape of the records. For Protobuf, `message` defaults to the first message.
+    pub fn shape(&mut self, message: Option<&str>) -> Result<Arc<Shape>, Invalid> {
+        if let Plan::Avro(shape, _) | Plan::Json(shape, _) = &self.plan {
+            return Ok(Arc::clone(shape));
+        }
+        let empty = self.schema.value_prefix(message)?;
+        Ok(self.read(&empty, &mut Values::default())?.0)
+    }
+
     /// Decodes the bytes that follow the schema id. Records of the same type return the same `Arc`.
     pub fn read(
         &mut self,

@@ -3,6 +3,7 @@
 use std::io::{self, BufWriter, IsTerminal, StdoutLock, Write};
 
 use ottla_client::csv;
+use ottla_client::record::decoded::{SCHEMA_COLUMNS, schema_cells};
 use ottla_client::record::{Record, put_json};
 use ottla_client::row::put_headers;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -24,6 +25,9 @@ pub(super) struct Printer {
     text: Vec<u8>,
     /// Standard output is a terminal, and the "waiting" notice has not been printed yet.
     shows_idle_notice: bool,
+    has_schema_columns: bool,
+    /// Bare values go to a file or a pipe, and none has had a line break yet.
+    warns_of_line_breaks: bool,
 }
 
 impl Printer {
@@ -38,12 +42,15 @@ impl Printer {
         if matches!(form, Form::Csv) {
             text.extend_from_slice(b"topic,partition,offset,timestamp,key,value,headers\n");
         }
+        let is_bare = pattern.is_none() && output == OutputFormat::Table;
         let output = BufWriter::new(io::stdout().lock());
         Ok(Self {
             form,
             output,
             text,
             shows_idle_notice: io::stdout().is_terminal(),
+            has_schema_columns: false,
+            warns_of_line_breaks: is_bare && !io::stdout().is_terminal(),
         })
     }
 
@@ -55,7 +62,27 @@ impl Printer {
         self
     }
 
+    /// Adds the columns with which an import encodes decoded records again to the CSV header.
+    pub(super) fn with_schema_columns(mut self, is_decoded: bool) -> Self {
+        self.has_schema_columns = is_decoded && matches!(self.form, Form::Csv);
+        if self.has_schema_columns {
+            csv::extend_line(
+                &SCHEMA_COLUMNS.map(|name| Some(name.into())),
+                &mut self.text,
+            );
+        }
+        self
+    }
+
     pub(super) fn print(&mut self, record: &Record) -> Outcome {
+        let value = record.shown_value().text().unwrap_or_default();
+        if self.warns_of_line_breaks && memchr::memchr(b'\n', value).is_some() {
+            self.warns_of_line_breaks = false;
+            log_notice(
+                "warning: a value contains a line break, so the lines of this output are not its \
+                 records; -o json exports records, and --decode shows those with a schema",
+            );
+        }
         match &self.form {
             Form::Pattern(format) => format.write(record, &mut self.text),
             Form::Json => {
@@ -63,6 +90,10 @@ impl Printer {
                 self.text.push(b'\n');
             }
             Form::Csv => csv_line(record, &mut self.text),
+        }
+        if self.has_schema_columns {
+            let cells = schema_cells([record.shown_key(), record.shown_value()]);
+            csv::extend_line(&cells, &mut self.text);
         }
         let written = self.output.write_all(&self.text);
         self.text.clear();

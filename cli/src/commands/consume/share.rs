@@ -30,7 +30,9 @@ const OFFSET_RESET_KEY: &str = "share.auto.offset.reset";
 
 pub(super) fn run(args: &ConsumeArgs, group: &str, client: &ClientArgs) -> Outcome {
     refuse_other_flags(args, group)?;
-    let printer = Printer::new(args.format.as_deref(), client.output)?.with_delivery_counts();
+    let printer = Printer::new(args.format.as_deref(), client.output)?
+        .with_delivery_counts()
+        .with_schema_columns(args.decode.is_demanded());
     let mut cluster = client.connect()?;
     cluster.existing_topics(&args.topics)?;
     if announce_if_new(&mut cluster, group) && starts_at_end(&mut cluster, group) {

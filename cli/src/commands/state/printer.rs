@@ -1,10 +1,11 @@
 //! Streams records and changes to standard output in the requested format, in bounded memory.
 
+use ottla_admin::fields::{self, Field};
 use ottla_client::record::brief::brief;
 use std::io::{self, IsTerminal as _, Write as _};
 
 use ottla_client::csv;
-use ottla_client::record::decoded::{Decoded, Shown};
+use ottla_client::record::decoded::{Decoded, SCHEMA_COLUMNS, Shown, schema_cells};
 use ottla_client::record::put_json;
 use ottla_client::row::{self, Changed, Headers, Row, put_headers};
 use ottla_client::values::show_time;
@@ -12,7 +13,6 @@ use ottla_state::topic::{Change, Entry};
 use serde::Serialize;
 
 use super::columns::Columns;
-use super::fields::{self, Field};
 use super::session::clear_progress;
 use crate::fault::Outcome;
 use crate::output::{OutputFormat, lost};
@@ -22,6 +22,7 @@ const PIECE_BYTES: usize = 256 << 10;
 pub(super) struct Printer {
     format: OutputFormat,
     has_since: bool,
+    has_schema_columns: bool,
     columns: Columns,
     text: Vec<u8>,
     headers: Vec<u8>,
@@ -36,7 +37,7 @@ struct ByField<'a> {
 }
 
 impl Printer {
-    pub(super) fn of_records(format: OutputFormat, has_since: bool) -> Printer {
+    pub(super) fn of_records(format: OutputFormat, has_since: bool, is_decoded: bool) -> Printer {
         let mut names = vec![
             "partition",
             "offset",
@@ -46,8 +47,11 @@ impl Printer {
             "headers",
         ];
         names.extend(has_since.then_some("since"));
+        let has_schema_columns = is_decoded && format == OutputFormat::Csv;
+        names.extend(SCHEMA_COLUMNS.iter().filter(|_| has_schema_columns));
         Printer {
             has_since,
+            has_schema_columns,
             ..Printer::new(format, &names)
         }
     }
@@ -64,6 +68,7 @@ impl Printer {
         Printer {
             format,
             has_since: false,
+            has_schema_columns: false,
             columns: Columns::new(names),
             text,
             headers: Vec::new(),
@@ -89,6 +94,9 @@ impl Printer {
                     since.as_deref().map(str::as_bytes),
                 ];
                 csv::put_line(&cells[..3 + usize::from(self.has_since)], &mut self.text);
+                if self.has_schema_columns {
+                    csv::extend_line(&schema_cells(row.shown()), &mut self.text);
+                }
             }
             OutputFormat::Table => {
                 let [key, value] = row.shown().map(Shown::text);

@@ -164,13 +164,14 @@ impl Destination {
         fill: impl FnOnce(&mut Session, Sink<'_>) -> Outcome<T>,
     ) -> Outcome<T> {
         let has_since = table == "history";
+        let is_decoded = self.decode.is_demanded();
         let Some(path) = self.to.as_ref().map(Target::sqlite).transpose()? else {
-            let mut printer = Printer::of_records(output, has_since);
+            let mut printer = Printer::of_records(output, has_since, is_decoded);
             let filled = fill(session, Sink::Printed(&mut printer))?;
             return printer.finish().map(|()| filled);
         };
         session.catch_interrupt()?;
-        let filled = sqlite::write(path, table, has_since, cut, |rows| {
+        let filled = sqlite::write(path, table, has_since, is_decoded, cut, |rows| {
             fill(session, Sink::Table(rows))
         })?;
         notice!("wrote the table \"{table}\" to {}", path.display());

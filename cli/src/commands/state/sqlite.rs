@@ -4,6 +4,7 @@
 use std::io;
 use std::path::Path;
 
+use ottla_client::record::decoded::{SCHEMA_COLUMNS, schema_cells};
 use ottla_client::row::{Headers, Row, put_headers};
 use ottla_client::values::show_time;
 use ottla_rows::{Columns, SqlValue};
@@ -47,6 +48,7 @@ pub(super) fn create<T>(
 pub(super) struct Rows<'a> {
     path: &'a Path,
     insert: Statement<'a>,
+    has_since: bool,
     headers: Vec<u8>,
 }
 
@@ -55,15 +57,16 @@ pub(super) fn write<T>(
     path: &Path,
     table: &str,
     has_since: bool,
+    is_decoded: bool,
     cut: &ResolvedCut,
     fill: impl FnOnce(Rows<'_>) -> Outcome<T>,
 ) -> Outcome<T> {
     let of_sql = |error| failed(path, error);
-    let (column, place) = if has_since {
-        (", since INTEGER", ", ?")
-    } else {
-        ("", "")
-    };
+    let mut added = Vec::from_iter(has_since.then(|| ", since INTEGER".to_owned()));
+    if is_decoded {
+        added.extend(SCHEMA_COLUMNS.map(|name| format!(", {name} TEXT")));
+    }
+    let (column, place) = (added.concat(), ", ?".repeat(added.len()));
     create(path, cut, |database| {
         let begin = format!(
             "CREATE TABLE {table} (key TEXT NOT NULL, value TEXT, headers TEXT, \
@@ -74,6 +77,7 @@ pub(super) fn write<T>(
         let filled = fill(Rows {
             path,
             insert: database.prepare(&insert).map_err(of_sql)?,
+            has_since,
             headers: Vec::new(),
         })?;
         let index = format!("CREATE INDEX by_key ON {table} (key)");
@@ -97,6 +101,10 @@ impl Rows<'_> {
             row.timestamp_ms,
             row.since_ms
         ];
+        let of_schemas = schema_cells(row.shown());
+        let [a, b, c, d] = of_schemas.each_ref().map(|it| it.as_deref().map(cell));
+        let of_schemas = rusqlite::params![a, b, c, d];
+        let cells = [&cells[..6 + usize::from(self.has_since)], of_schemas].concat();
         let inserted = self.insert.execute(&cells[..self.insert.parameter_count()]);
         inserted.map(drop).map_err(|error| failed(self.path, error))
     }

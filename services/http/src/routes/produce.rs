@@ -1,15 +1,21 @@
 //! `POST /produce/{topic}`. Clients retry after an error, so an error is returned only if none of
 //! the records is stored. If the outcome is unknown, the response says so.
 
+pub(crate) mod plan;
+
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use ottla_admin::exported_partitions::{ExportedPartitions, is_exported};
 use ottla_broker::observe::panics;
 use ottla_client::error::Error;
 use ottla_client::producer::{DeliveryResult, Producer};
+use ottla_client::record::Record;
+use ottla_client::record::decoded::Decoded;
 use ottla_protocol::schema_id::Part;
+use ottla_registry::import::Rule;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -40,6 +46,9 @@ pub(crate) struct ProduceOptions {
     value_message: Option<String>,
     /// The same for keys.
     key_message: Option<String>,
+    /// With `false`, exported records that name no schema are stored as they are, also in a topic
+    /// that has one.
+    encode: Option<bool>,
 }
 
 impl ProduceOptions {
@@ -49,7 +58,11 @@ impl ProduceOptions {
         topic: &str,
         mut parsed: ProduceBody,
     ) -> Answer<ProduceBody> {
-        if self.key_schema.is_none() && self.value_schema.is_none() {
+        let is_plain = |one: &Record| one.offset < 0 && one.decoded == Decoded::default();
+        if self.key_schema.is_none()
+            && self.value_schema.is_none()
+            && parsed.records.iter().all(is_plain)
+        {
             return Ok(parsed);
         }
         let user = node.clone();
@@ -60,12 +73,9 @@ impl ProduceOptions {
         ];
         run_blocking(&node.schema_reads, move || {
             for (part, named, message) in parts {
-                if let Some(named) = named {
-                    encode(
-                        &encoder(&user, &topic, part, &named, message)?,
-                        &mut parsed.records,
-                    )?;
-                }
+                let named = named.map(|named| encoder(&user, &topic, part, &named, message));
+                let rule = Rule::new(&user, &topic, part, named.transpose()?, "?encode=false");
+                encode(rule, self.encode != Some(false), &mut parsed.records)?;
             }
             Ok(parsed)
         })
@@ -134,7 +144,8 @@ pub(crate) async fn produce(
     let stored = tokio::spawn(panics::catch_async(async move {
         let _held_until_done = (memory_permit, permit);
         let store = async {
-            let parsed = options.encode(&node, &topic, parsed).await?;
+            let mut parsed = options.encode(&node, &topic, parsed).await?;
+            place_exported(&node, &topic, &mut parsed.records).await?;
             store(&producers, &node, &topic, parsed).await
         };
         match key {
@@ -161,6 +172,25 @@ pub(crate) async fn produce(
             .insert("idempotent-replayed", HeaderValue::from_static("true"));
     }
     Ok(response)
+}
+
+/// Lets the keys choose the partitions if the records are from a topic with other partitions.
+async fn place_exported(node: &UserSession, topic: &str, records: &mut [Record]) -> Answer<()> {
+    if !records.iter().any(is_exported) {
+        return Ok(());
+    }
+    let mut partitions = ExportedPartitions::default();
+    records
+        .iter()
+        .for_each(|record| partitions.note(record, topic));
+    let topic = topic.to_owned();
+    let fit = node.with_client(move |mut cluster| Ok(partitions.fit(&mut cluster, &topic)?));
+    if !fit.await? {
+        for record in records.iter_mut().filter(|record| is_exported(record)) {
+            record.partition = -1;
+        }
+    }
+    Ok(())
 }
 
 async fn store(
