@@ -213,6 +213,16 @@ fn check_share_group(prometheus: &Prometheus, http: Http) -> Result<()> {
     prometheus.finds("sum(ottla_share_records_total{event='accepted'}) == 2")
 }
 
+/// The dashboard offers a queue that has never had a worker, and no group of another type.
+fn check_abandoned_queue(prometheus: &Prometheus, bootstrap: &str) -> Result<()> {
+    let mut seek = Command::new(ottla_binary()?);
+    seek.args("group seek abandoned --share --topic jobs --to start -b".split(' '));
+    run_ok(seek.arg(bootstrap), b"")?;
+    let groups = queries("queues")?.pop().context("no variable")?;
+    prometheus.finds(&format!("count({groups}) == 2"))?;
+    prometheus.finds("sum(commitlog_consumer_lag{group='abandoned'}) == 9")
+}
+
 fn check_format(broker: &Settings) -> Result<()> {
     let text = get(broker.http_port, "/metrics", &[])?;
     ensure!(text.contains("commitlog_replication_lag_ms{"));
@@ -248,6 +258,7 @@ fn prometheus_has_the_right_numbers_of_a_cluster_and_data_for_every_panel() -> R
     prometheus.finds("sum(commitlog_messages_consumed_total) == 3030")?;
     prometheus.finds("sum(ottla_metadata_lag_records) == 0")?;
     check_share_group(&prometheus, Http(cluster.settings(1).http_port))?;
+    check_abandoned_queue(&prometheus, bootstrap)?;
     for dashboard in DASHBOARDS {
         queries(dashboard)?
             .iter()

@@ -20,6 +20,7 @@ use crate::broker::Broker;
 
 /// The only protocol type whose subscriptions and assignments can be parsed.
 const CONSUMER: &str = "consumer";
+const SHARE: &str = "share";
 const STABLE: &str = "Stable";
 const EMPTY: &str = "Empty";
 
@@ -147,6 +148,7 @@ fn consumer_member(member: DescribedConsumerMember) -> Member {
 pub fn sample(broker: &Broker, bounds: GroupBounds) -> GroupsSample {
     let mut sample = GroupsSample::default();
     let mut names = BTreeMap::new();
+    let mut share_groups = BTreeSet::new();
     let shards = broker.coordinators.groups.shards();
     for shard in shards.into_iter().filter(|shard| shard.is_responsive()) {
         let listed = broker
@@ -160,6 +162,9 @@ pub fn sample(broker: &Broker, bounds: GroupBounds) -> GroupsSample {
                 EMPTY => Rank::Empty,
                 _ => Rank::HasMembers,
             };
+            if group.group_type == SHARE {
+                share_groups.insert(group.group.clone());
+            }
             names.insert(group.group, rank);
         }
     }
@@ -184,6 +189,7 @@ pub fn sample(broker: &Broker, bounds: GroupBounds) -> GroupsSample {
         let committed = coordinated.as_ref().map(offsets).unwrap_or_default();
         sample.shown.push(GroupSample {
             members: coordinated.as_ref().map(|it| it.members.len()),
+            is_share: share_groups.contains(&name),
             unowned: coordinated.map(|it| note_unowned(broker, &name, it.unowned(&image))),
             offsets: match stored.get(&name) {
                 Some(progress) if committed.is_empty() => start_offsets(progress),

@@ -79,6 +79,8 @@ pub struct GroupSample {
     pub group: String,
     /// `None` if another broker coordinates the group.
     pub members: Option<usize>,
+    /// Whether this broker coordinates the group as a share group.
+    pub is_share: bool,
     /// The number of subscribed partitions that are assigned to no member. `None` if another broker
     /// coordinates the group.
     pub unowned: Option<usize>,

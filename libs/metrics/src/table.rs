@@ -1345,6 +1345,14 @@ pub const METRICS: &[Metric] = &[
         }),
     ),
     gauge(
+        "ottla_share_group_members",
+        "members",
+        "Members of a share group; 0 for a queue without workers.",
+        Labeled(&["group"], |gathered, samples| {
+            per_group(gathered, samples, |it| it.members.filter(|_| it.is_share))
+        }),
+    ),
+    gauge(
         "ottla_share_sessions",
         "sessions",
         "Share sessions: the members of share groups that fetch from this broker.",

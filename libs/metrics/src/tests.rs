@@ -115,6 +115,7 @@ fn groups() -> GroupsSample {
         shown: vec![GroupSample {
             group: "g".into(),
             members: Some(2),
+            is_share: true,
             unowned: Some(1),
             offsets: vec![
                 offset("a", 0, 5, Some(2)),
