@@ -88,7 +88,7 @@ impl Cluster {
     }
 
     /// Returns a client of the same cluster with connections of its own, for another thread.
-    pub(crate) fn another(&self) -> Self {
+    pub fn another(&self) -> Self {
         Self {
             options: self.options.clone(),
             seed: None,
@@ -373,6 +373,7 @@ impl Cluster {
                 3 => return Err(self.unknown_topic(name)),
                 code => {
                     let fault = Error::broker(&format!("topic \"{name}\""), code, None);
+                    let fault = self.lacking(fault, "DESCRIBE", name);
                     return Err(self.explained(name, fault));
                 }
             }
