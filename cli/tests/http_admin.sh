@@ -136,7 +136,7 @@ trim_and_undelete() {
 everything() {
     local path
     for path in /admin/topics/{t,c}{,/config} /admin/{deleted-topics,users,quotas,moves} \
-        /api/v1/log-levels /state/c; do
+        /admin/consumer-groups/q/config /api/v1/log-levels /state/c; do
         is 200 "$path"
         cat body
     done
@@ -185,6 +185,7 @@ dry_runs() {
     dry POST /admin/consumer-groups/idle/reset '{"to": "end"}'
     dry DELETE /admin/consumer-groups/idle/offsets/t
     dry DELETE /admin/consumer-groups/idle
+    dry PATCH /admin/consumer-groups/q/config '{"share.delivery.count.limit": 3}'
     dry POST /consumers/busy/me/offsets
     dry DELETE /consumers/busy/me
     dry POST /queues/q/t "$receipts"

@@ -10,7 +10,12 @@ use crate::error::{Error, ErrorKind, Outcome, Reason};
 use crate::time::{self, FORMS, When};
 
 pub fn parse(text: &str) -> Outcome<At> {
-    read(text.trim()).map_err(|why| {
+    parse_in(text, None)
+}
+
+/// Like [`parse`], but a time without a zone is in `zone`, such as `Europe/Berlin`.
+pub fn parse_in(text: &str, zone: Option<&str>) -> Outcome<At> {
+    read_in(text.trim(), zone).map_err(|why| {
         let what = format!("\"{text}\" is not a valid cut");
         let hint = format!("use {FORMS}, an offset for each partition (0:120,1:98), or latest");
         Error::new(Reason::InvalidCut, ErrorKind::InvalidInput, what)
@@ -25,7 +30,8 @@ pub fn name(cut: &ResolvedCut) -> String {
         .map_or_else(|| cut.offsets().to_string(), time_text)
 }
 
-fn read(text: &str) -> Result<At, String> {
+fn read_in(text: &str, zone: Option<&str>) -> Result<At, String> {
+    let time = |text| time(text, zone);
     let text = text.strip_prefix('@').unwrap_or(text);
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     match (digits, text.as_bytes().get(digits)) {
@@ -41,8 +47,8 @@ fn read(text: &str) -> Result<At, String> {
     }
 }
 
-fn time(text: &str) -> Result<At, String> {
-    Ok(match time::read(text, SystemTime::now())? {
+fn time(text: &str, zone: Option<&str>) -> Result<At, String> {
+    Ok(match time::read_in(text, SystemTime::now(), zone)? {
         When::Time(time_ms) => At::Time(time_ms),
         When::Age(age_ms) => At::Age(age_ms),
     })
@@ -56,6 +62,10 @@ mod tests {
 
     use super::*;
     use crate::values::show_time;
+
+    fn read(text: &str) -> Result<At, String> {
+        read_in(text, None)
+    }
 
     #[test]
     fn one_cut_has_many_spellings() {

@@ -78,6 +78,11 @@ struct Words<'a> {
 }
 
 pub(crate) fn read(text: &str, now: SystemTime) -> Result<When, String> {
+    read_in(text, now, None)
+}
+
+/// Like `read`, but a time without a zone is in `zone`.
+pub(crate) fn read_in(text: &str, now: SystemTime, zone: Option<&str>) -> Result<When, String> {
     let text = text.trim().trim_start_matches('@');
     if let Ok(number @ 0..) = text.parse::<i64>() {
         // Ten digits are seconds until the year 2286; thirteen are milliseconds.
@@ -98,6 +103,7 @@ pub(crate) fn read(text: &str, now: SystemTime) -> Result<When, String> {
             {
                 words.add(word)?;
             }
+            words.zone = words.zone.or(zone);
             words.time_ms(epoch_ms(now)).map(When::Time)
         }
     }

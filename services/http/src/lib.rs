@@ -15,6 +15,7 @@ mod decode;
 #[cfg(test)]
 mod document;
 mod encode;
+mod field_changes;
 mod guard;
 mod iceberg;
 mod idempotency;

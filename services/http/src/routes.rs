@@ -19,6 +19,8 @@ pub(crate) mod quotas;
 pub(crate) mod records;
 pub(crate) mod session;
 pub(crate) mod state;
+pub(crate) mod tables;
+pub(crate) mod time;
 pub(crate) mod topics;
 pub(crate) mod transactions;
 pub(crate) mod users;

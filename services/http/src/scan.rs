@@ -49,6 +49,9 @@ pub(crate) struct Selection {
     /// Continues where an earlier response ended, overriding `from`. `0:120,1:98` has the next
     /// offset of each partition. Partitions that are not listed are read from their start.
     pub(crate) cursor: Option<String>,
+    /// The first offset to exclude in each partition, written like a cursor. Partitions that are
+    /// not listed are not read. It cannot be combined with `until`.
+    before: Option<String>,
     /// Only this partition.
     partition: Option<i32>,
     /// Only records with this key.
@@ -118,6 +121,9 @@ pub(crate) struct Scan {
     /// The offset at which each partition ends.
     stops: BTreeMap<At, i64>,
     until: Option<ReadPosition>,
+    before: Option<Cursor>,
+    /// The number of requested offsets that cannot be read until a transaction has ended.
+    pub(crate) held_back: i64,
     refreshed_at: Instant,
     /// The number of records examined, whether they matched or not.
     pub(crate) scanned: usize,
@@ -128,7 +134,7 @@ pub(crate) struct Scan {
 impl Scan {
     /// Starts a scan. `kind` determines the defaults for `from` and `until`.
     pub(crate) fn begin(
-        mut cluster: Cluster,
+        cluster: Cluster,
         decoder: Decoder,
         topic: String,
         selection: Selection,
@@ -148,13 +154,17 @@ impl Scan {
             .until
             .as_ref()
             .map(|text| ReadPosition::parse_until(text, now));
-        let until = named.transpose()?.or(until);
+        let before = selection.before.as_deref().map(Cursor::parse).transpose()?;
+        let until = match (named.transpose()?, &before) {
+            (named, None) => named.or(until),
+            (None, Some(_)) => Some(ReadPosition::End),
+            _ => return Err(Problem::usage("give either until or before, not both")),
+        };
         let (from, cursor) = match &selection.cursor {
             Some(text) => (ReadPosition::Start, Cursor::parse(text)?),
             None => (from, Cursor::default()),
         };
         let read_committed = selection.isolation != Some(Isolation::ReadUncommitted);
-        cluster.end_at_open_transactions(read_committed);
         let reading = ReaderOptions {
             read_committed,
             has_end: until.is_some(),
@@ -173,6 +183,8 @@ impl Scan {
             stops: BTreeMap::new(),
             selection,
             until,
+            before,
+            held_back: 0,
             refreshed_at: Instant::now(),
             scanned: 0,
             portion_bytes: PORTION.size_bytes,
@@ -195,8 +207,23 @@ impl Scan {
             Some(one) if (0..count as i32).contains(&one) => one..one + 1,
             Some(other) => return Err(Error::no_partition(topic, other, count).into()),
         };
+        let before = self.before.as_ref().map(|before| &before.0);
+        let wanted = wanted.filter(|index| before.is_none_or(|it| it.contains_key(index)));
         let partitions: BTreeSet<At> = wanted.map(|index| (topic.clone(), index)).collect();
         let leaders = cluster.leaders(&BTreeSet::from([topic.clone()]))?;
+        // These ends are read first, so that only a transaction can make the later ones lower.
+        let mut requested = BTreeMap::new();
+        if let Some(until) = self.until {
+            cluster.end_at_open_transactions(false);
+            requested = ReadPosition::End.offsets(cluster, &leaders, &partitions)?;
+            if until != ReadPosition::End {
+                let stops = until.offsets(cluster, &leaders, &partitions)?;
+                lower(&mut requested, |at| stops.get(at));
+            }
+            lower(&mut requested, |at| before?.get(&at.1));
+        }
+        let read_committed = self.selection.isolation != Some(Isolation::ReadUncommitted);
+        cluster.end_at_open_transactions(read_committed);
         let mut next = from.offsets(cluster, &leaders, &partitions)?;
         next.extend(
             cursor
@@ -210,10 +237,13 @@ impl Scan {
             .unwrap_or(ReadPosition::Offset(i64::MAX))
             .offsets(cluster, &leaders, &partitions)?;
         if self.until.is_some() {
-            for (at, stop) in &mut stop {
-                *stop = ends.get(at).map_or(*stop, |end| *end.min(stop));
-            }
+            lower(&mut stop, |at| ends.get(at));
+            lower(&mut stop, |at| before?.get(&at.1));
         }
+        let held_back = requested.iter().filter_map(|(at, requested)| {
+            Some((requested - ends.get(at)?.max(next.get(at)?)).max(0))
+        });
+        self.held_back = held_back.sum();
         let spans = spans(&partitions, &leaders, &next, &stop);
         if let Some((_, index)) = partitions.iter().find(|at| !spans.contains_key(*at)) {
             let doing = format!("reading \"{topic}\" partition {index}");
@@ -285,6 +315,13 @@ impl Scan {
             .collect();
         self.reader.put_back(read.as_slice());
         Ok(found)
+    }
+}
+
+/// Lowers each offset to its limit, if it has one.
+fn lower<'a>(offsets: &mut BTreeMap<At, i64>, limit: impl Fn(&At) -> Option<&'a i64>) {
+    for (at, offset) in offsets {
+        *offset = limit(at).map_or(*offset, |limit| (*offset).min(*limit));
     }
 }
 

@@ -20,7 +20,7 @@ use crate::problem::{PROBLEM_JSON, Problem};
 use crate::route::{Api, JSON, Route, route};
 use crate::routes::{
     acls, brokers, charts, cluster, configs, consume, copies, groups, health, logs, metrics, moves,
-    produce, queues, quotas, records, session, state, topics, transactions, users,
+    produce, queues, quotas, records, session, state, tables, time, topics, transactions, users,
 };
 use crate::scan::Selection;
 use crate::{console, openapi};
@@ -124,6 +124,22 @@ pub(crate) const ROUTES: &[Route] = &[
         .result::<produce::Produced<'_>>(
             r#"{"topic":"events",..."offsets":[{"partition":0,"offset":0}]}"#,
         ),
+    route("POST", "/produce/{topic}/plan", || add(produce::plan::plan))
+        .without_dry_run()
+        .help(
+            "Checks one message, finds the partition that has its key, and compares it with the \
+             key's last record. This writes nothing. The search needs `READ` on the topic.",
+        )
+        .query::<produce::ProduceOptions>("")
+        .body::<Message<'_>>(r#"{"key": "order123", "value": "sent"}"#)
+        .large()
+        .result::<produce::plan::WritePlan>(
+            r#"{"partition":0,"chosen_by":"key","last":{..."value":"paid"...},...}"#,
+        ),
+    route("GET", "/api/v1/time", || get(time::parse))
+        .help("Parses a time or a cut as the command line does.")
+        .query::<time::Typed>("text=2026-12-18T04:00&zone=Europe/Berlin")
+        .result::<time::Parsed>(r#"{"cut":"2026-12-18T03:00:00...Z","time_ms":1797562800000}"#),
     route("GET", "/api/v1/topics/{topic}/records", || get(records::page))
         .help("A page of records. Without parameters, the first 100.")
         .query::<Selection>("match=paid")
@@ -165,6 +181,10 @@ pub(crate) const ROUTES: &[Route] = &[
         .answers(ANSWERS_AT_A_CUT)
         .media(&[records::NDJSON])
         .prints(r#"{"partition":0,"offset":0,..."value":"paid","headers":[],"since":...}"#),
+    route("GET", "/state/{topic}/keys/{key}/blame", || get(state::blame::blame))
+        .help("For each field of one key's value, the record that last changed it.")
+        .query::<state::blame::Asked>("")
+        .result::<state::blame::Blame>(r#"{"at":"...","fields":[{..."value":"paid"...}"#),
     route("GET", "/state/{topic}/diff", || get(state::diff))
         .help("The keys that were `added`, `changed` or `removed` between two cuts, with values.")
         .query::<state::params::Between>("from=0:0,1:0,2:0&to=latest")
@@ -194,6 +214,21 @@ pub(crate) const ROUTES: &[Route] = &[
         .help("The number of records that were appended in each interval of the topic's window.")
         .query::<state::activity::Period>("intervals=1")
         .result::<state::activity::Activity>(r#"{"from_ms":...,"appended":[1]}"#),
+    route("POST", "/state/{topic}/undo", || post(state::undo::undo))
+        .help(
+            "Undoes the chosen writes of a period field by field, in one transaction, and keeps \
+             all other changes. It needs the rights of a revert.",
+        )
+        .body::<state::undo::Writes>(r#"{"from": "0:0,1:0,2:0", "dry_run": true}"#)
+        .answers(&[
+            (200, "the changes that were made, or would be in a dry run"),
+            (409, "nothing was undone: a key has a newer record, or the plan has changed"),
+            (410, "the period begins before the topic's state window"),
+            (504, "the commit was not confirmed"),
+        ])
+        .result::<state::undo::Undone>(
+            r#"{..."keys":1,..."changes":[{"action":"undo","key":"order123",...}"#,
+        ),
     route("POST", "/state/{topic}/revert", || post(state::revert::revert))
         .help(
             "Appends, in one transaction, the records that give keys their values of an earlier \
@@ -288,6 +323,18 @@ pub(crate) const ROUTES: &[Route] = &[
         .result::<groups::Group>(
             r#"{..."offsets":[{..."committed":1,"end":1,"lag":0,"lag_seconds":0.0,...}],...}"#,
         ),
+    route("GET", "/admin/consumer-groups/{group}/config", || get(configs::of_group))
+        .help("Every configuration key of a group, which need not exist yet.")
+        .result::<configs::Configuration>(
+            r#"{"config":[...{"key":"share.delivery.count.limit","value":"5",...}]}"#,
+        ),
+    route("PATCH", "/admin/consumer-groups/{group}/config", || patch(configs::change_group))
+        .help("Sets the given keys atomically. A dry run returns its `plan`.")
+        .body::<configs::Settings>(r#"{"share.delivery.count.limit": 3}"#)
+        .keys(configs::group_keys)
+        .result::<configs::Configured>(
+            r#"{"config":[...{"key":"share.delivery.count.limit","value":"3",...}]}"#,
+        ),
     route("POST", "/admin/consumer-groups/{group}/reset", || post(groups::reset))
         .help("Resets the offsets of a group that has no members. A share group also forgets \
              which records it has delivered or finished. A dry run also works while the group \
@@ -332,13 +379,19 @@ pub(crate) const ROUTES: &[Route] = &[
         .result::<configs::Configuration>(
             r#"{"config":[{"key":"cleanup.policy","value":"delete","source":"default",...}]}"#,
         ),
-    route("PATCH", "/admin/topics/{topic}/config", || patch(configs::change_topic))
-        .help("Sets the given keys atomically. A dry run returns the unchanged configuration.")
+    route("PATCH", "/admin/topics/{topic}/config", || patch(topics::config::change))
+        .help(
+            "Sets the given keys atomically. A dry run returns the unchanged configuration, and a \
+             `plan` that says what the change would delete.",
+        )
         .body::<configs::Settings>(r#"{"cleanup.policy": "compact", "segment.ms": "1h"}"#)
         .keys(configs::topic_keys)
-        .result::<configs::Configuration>(
+        .result::<configs::Configured>(
             r#"{"config":[...{"key":"segment.ms","value":"3600000","source":"topic",...}]}"#,
         ),
+    route("GET", "/admin/topics/{topic}/table", || get(tables::describe))
+        .help("The columns and the newest snapshots of a topic's table. It needs `READ`.")
+        .result::<tables::Table>(r#"{..."detail":"topic \"events\" has no table",...}"#),
     route("POST", "/admin/topics/{topic}/compact", || post(topics::compact))
         .help(
             "Schedules compaction of this broker's replicas of a topic, regardless of \

@@ -1,7 +1,5 @@
 //! Lists and loads the tables of topics, with the user's rights on those topics.
 
-use std::time::Duration;
-
 use axum::Json;
 use axum::http::header::{ETAG, IF_NONE_MATCH};
 use axum::http::{HeaderMap, StatusCode};
@@ -19,6 +17,7 @@ use serde_json::{Value, json};
 use super::refusal::{Refusal, Reply};
 use super::{NAMESPACE, check_namespace};
 use crate::input::{Path, Query};
+use crate::limits::STORE_TIMEOUT;
 use crate::problem::Answer;
 use crate::session::UserSession;
 use crate::state::run_blocking;
@@ -29,8 +28,6 @@ const LEVEL_SEPARATOR: char = '\u{1f}';
 /// The tables that engines derive from a table's metadata. Some also exist with the prefix `all_`.
 const METADATA_TABLES: &str = "changes data_files delete_files entries files history manifests \
                                metadata_log_entries partitions position_deletes refs snapshots";
-/// How long a request waits for the store. The store's own retries may take minutes.
-const STORE_TIMEOUT: Duration = Duration::from_secs(20);
 
 type TablePath = Answer<Path<(String, String)>>;
 

@@ -47,6 +47,11 @@ pub(crate) struct Page {
     scanned: usize,
     /// The number of offsets that are left to examine.
     remaining: i64,
+    /// Why the page ends: at the `end`, at an `open_transaction`, or because it has reached its
+    /// `limit`, `size` or `time`. With the first two, `done` is true.
+    ended: &'static str,
+    /// The number of further offsets that can be read only after open transactions have ended.
+    held_back: i64,
 }
 
 pub(crate) async fn page(
@@ -73,7 +78,16 @@ pub(crate) async fn page(
             size_bytes += found.iter().map(size).sum::<usize>();
             records.extend(found);
         }
+        let ended = match scan.is_done() {
+            true if scan.held_back > 0 => "open_transaction",
+            true => "end",
+            false if records.len() >= limit => "limit",
+            false if size_bytes >= page_bytes => "size",
+            false => "time",
+        };
         Ok(Json(Page {
+            ended,
+            held_back: scan.held_back,
             records,
             cursor: scan.cursor().to_string(),
             done: scan.is_done(),

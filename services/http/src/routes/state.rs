@@ -2,9 +2,11 @@
 //! all other information about the result are in headers.
 
 pub(crate) mod activity;
+pub(crate) mod blame;
 pub(crate) mod params;
 pub(crate) mod revert;
 mod select;
+pub(crate) mod undo;
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -20,9 +22,10 @@ use ottla_state::{Brokers, Digest, StateError, time_text};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use self::params::{Between, Listing, Lookup, OfKey, When, topic_and_key};
+use self::params::{Between, Listing, Lookup, OfKey, When, is_on, topic_and_key};
 use super::records::NDJSON;
 use crate::decode::decoder;
+use crate::field_changes::{FieldChanges, WithFields};
 use crate::input::{Path, Query, within};
 use crate::problem::{Answer, Problem};
 use crate::rebuilds::{PIECE_BYTES, Rebuild, Step};
@@ -188,15 +191,21 @@ pub(crate) async fn history(
     let mut entries = rebuild
         .step(Step::Key, move |brokers| cut.history(brokers, &[&key]))
         .await?;
+    let has_fields = is_on(params.fields.as_deref());
+    let mut previous: Option<Vec<u8>> = None;
     let mut decoder = decoder(&rebuild.node, params.decode);
     let lines = rebuild.lines(move |brokers, piece| {
         decoder.begin_portion();
         while piece.len() < PIECE_BYTES
             && let Some(entry) = entries.next(brokers)?
         {
-            decoder
-                .row(&topic, || row::of_history(&entry))
-                .put_line(piece);
+            let row = decoder.row(&topic, || row::of_history(&entry));
+            let value = row.shown()[1].text().filter(|_| has_fields).map(Vec::from);
+            row.put_line(piece);
+            if has_fields {
+                FieldChanges::between(previous.as_deref(), value.as_deref()).add_to_line(piece);
+                previous = value;
+            }
         }
         Ok(())
     });
@@ -209,6 +218,7 @@ pub(crate) async fn diff(
     mut rebuild: Rebuild,
 ) -> Answer<Response> {
     let is_partial = params.is_partial();
+    let has_fields = is_on(params.fields.as_deref());
     let to = params.to.filter(|to| !to.is_empty());
     let from = cut::parse(&params.from)?;
     let to = cut::parse(to.as_deref().unwrap_or("latest"))?;
@@ -240,7 +250,11 @@ pub(crate) async fn diff(
             && let Some(change) = diff.next(brokers)?
         {
             let decoded = decoder.sides(&topic, row::of_change(&change));
-            put_json(&Changed::new(&change, &decoded), piece);
+            let whole = Changed::new(&change, &decoded);
+            match has_fields {
+                true => put_json(&WithFields::of(whole), piece),
+                false => put_json(&whole, piece),
+            }
             piece.push(b'\n');
         }
         Ok(())

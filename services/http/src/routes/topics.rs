@@ -1,6 +1,7 @@
 //! Creates, lists, describes, compacts and deletes topics.
 
 pub(crate) mod change;
+pub(crate) mod config;
 pub(crate) mod deleted;
 
 use ottla_controller::MetadataImage;

@@ -37,6 +37,8 @@ pub(crate) struct When {
 pub(crate) struct OfKey {
     #[serde(flatten)]
     pub(super) when: When,
+    /// Adds the fields that each record changed, as in a diff. Needs no value.
+    pub(super) fields: Option<String>,
     /// The key is given in base64. Needs no value.
     pub(super) base64: Option<String>,
     /// Decodes keys and values that have a schema id: as JSON with `json`, or as a string of that
@@ -91,12 +93,15 @@ pub(crate) struct Between {
     partial: Option<String>,
     /// Only keys with this prefix.
     pub(super) prefix: Option<String>,
+    /// Adds up to 100 `fields` that differ, each with its JSON `before` and `after` as strings,
+    /// and the number `more_fields`. Needs no value.
+    pub(super) fields: Option<String>,
     /// Decodes keys and values that have a schema id: as JSON with `json`, or as a string of that
     /// JSON with `text`.
     pub(super) decode: Option<Decode>,
 }
 
-fn is_on(flag: Option<&str>) -> bool {
+pub(super) fn is_on(flag: Option<&str>) -> bool {
     !matches!(flag, None | Some("false" | "0"))
 }
 
