@@ -22,10 +22,13 @@ export function path(parts, ...names) {
 
 /**
  * Builds a query string from the values that are not empty.
- * @param {Record<string, string>} values
+ * @param {Record<string, string | string[]>} values
  */
 export function query(values) {
-  return `?${new URLSearchParams(Object.entries(values).filter(([, value]) => value !== ""))}`;
+  const pairs = Object.entries(values).flatMap(([name, all]) =>
+    [all].flat().map((one) => [name, one]),
+  );
+  return `?${new URLSearchParams(pairs.filter(([, value]) => value !== ""))}`;
 }
 
 /**
@@ -38,6 +41,13 @@ export function query(values) {
 export async function ask(method, url, body, signal) {
   return json(await fetchOk(url, { method, body: JSON.stringify(body), signal }));
 }
+
+/**
+ * Asks what a request would do. It fails where the request would.
+ * @type {typeof ask}
+ */
+export const dryRun = (method, url, body, signal) =>
+  ask(method, `${url}${url.includes("?") ? "&" : "?"}dry_run=true`, body, signal);
 
 /**
  * Returns the first or the last `most` lines of an NDJSON response of any length.
@@ -102,7 +112,8 @@ async function fetchOk(url, request) {
   const detail = `the response status is ${response.status} ${response.statusText}`;
   const body = await json(response);
   if (response.status === 410 && body) body.hint = "pick a time on the timeline";
-  if (body?.error_code)
-    throw new Problem({ detail: body.message, hint: "", status: response.status });
+  // The schema registry and the Iceberg catalog have their own formats.
+  if (body?.error_code || body?.error)
+    throw new Problem({ detail: (body.error ?? body).message, hint: "", status: response.status });
   throw new Problem(body ?? { detail, hint: "check the proxy in front of the broker" });
 }

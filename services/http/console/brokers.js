@@ -78,6 +78,6 @@ export function brokersPage(left) {
 export const brokerPage = (_left, id) => [
   title(`Configuration of broker ${id}`),
   ...ifAllowed(["DESCRIBE_CONFIGS", "cluster"], () =>
-    configuration(path`api/v1/brokers/${id}/config`, false),
+    configuration(path`api/v1/brokers/${id}/config`),
   ),
 ];

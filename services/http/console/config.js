@@ -1,19 +1,35 @@
 // Configuration keys with their values and documentation. Keys that are set explicitly come first.
 
-import { ask } from "./api.js";
-import { attempt, dialogue, field, filter, h, matches, problemBox, table, update } from "./dom.js";
+import { ask, dryRun } from "./api.js";
+import {
+  attempt,
+  confirmation,
+  field,
+  filter,
+  h,
+  matches,
+  p,
+  planned,
+  problemBox,
+  sentences,
+  table,
+  update,
+} from "./dom.js";
 import { action } from "./rights.js";
 
 /**
  * @typedef {{key: string, value: string | null, source: string, read_only: boolean,
  *   documentation: string}} Key
+ * @typedef {{changes: {key: string, before: string | null, after: string | null}[],
+ *   deletes: string[], warnings: string[]}} Plan
  */
 
 /**
  * @param {string} url
- * @param {boolean} isEditable
+ * @param {[kind: "topic" | "group", name: string]} [owner] whose keys can be edited
+ * @param {RegExp} [listed] the keys to show
  */
-export function configuration(url, isEditable) {
+export function configuration(url, owner, listed = /./) {
   /** @type {Key[]} */
   let keys = [];
   const [list, problem, wanted] = [h("div"), problemBox(), filter("Filter keys", draw)];
@@ -31,9 +47,9 @@ export function configuration(url, isEditable) {
       [
         "",
         (one) =>
-          isEditable &&
+          owner &&
           !one.read_only &&
-          action("Edit", ["ALTER_CONFIGS", "topic"], () => edit(one)),
+          action("Edit", ["ALTER_CONFIGS", owner[0]], () => edit(one, owner[1])),
       ],
     ]);
     update(list, rows);
@@ -41,17 +57,37 @@ export function configuration(url, isEditable) {
 
   /** @param {{config: Key[]}} answer */
   function take(answer) {
-    keys = answer.config;
+    keys = answer.config.filter((one) => listed.test(one.key));
     draw();
   }
 
-  /** @param {Key} one */
-  function edit({ key, value, documentation }) {
+  /** @type {(one: Key, name: string) => void} */
+  function edit({ key, value, documentation }, name) {
     const input = h("input", { value: value ?? "" });
     const how = "Times and sizes may be written as 7d and 64MiB. Leave empty for the default.";
     const content = [h("p", {}, documentation), field("Value", input), h("p", "faint", how)];
-    const save = () => ask("PATCH", url, { [key]: input.value.trim() || null }).then(take);
-    dialogue(key, content, ["Save", save]);
+    const body = () => ({ [key]: input.value.trim() || null });
+    const typed = confirmation(name);
+    /** @param {{plan: Plan}} answer */
+    const show = ({ plan: { changes, deletes, warnings } }) => ({
+      isEmpty: changes.length === 0,
+      isHarmless: deletes.length === 0,
+      content: [
+        changes.length === 0 && p("Nothing changes."),
+        ...changes.map(({ before, after }) =>
+          p(h("del", {}, before || "empty"), " → ", h("ins", {}, after ?? "the default")),
+        ),
+        ...sentences(deletes, "bad"),
+        ...sentences(warnings),
+        deletes.length > 0 && typed.input,
+      ],
+    });
+    /** @param {{plan: Plan}} answer */
+    const save = async ({ plan }) => {
+      if (plan.deletes.length > 0) typed.check();
+      take(await ask("PATCH", url, body()));
+    };
+    planned(key, () => dryRun("PATCH", url, body()), show, ["Save", save], content);
   }
 
   attempt(problem, () => ask("GET", url).then(take));

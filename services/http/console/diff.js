@@ -6,7 +6,9 @@ import { attempt, barForm, button, field, fill, h, problemBox, statusLine, table
 import { count } from "./format.js";
 import { historyLink } from "./record.js";
 import { revertButtons, selection } from "./revert.js";
+import { action } from "./rights.js";
 import { caveats, timeline } from "./timeline.js";
+import { undo } from "./undo.js";
 import { CHANGE_COLUMNS, DECODED, PREFIX_NOTE, brief } from "./values.js";
 
 const PAGE_CHANGES = 200;
@@ -23,7 +25,7 @@ export function diffTab(left, topic) {
     () => show(),
   );
   const prefix = h("input", { type: "search", value: parameter("prefix") });
-  const [problem, status, list] = [problemBox(), statusLine(), h("div")];
+  const [problem, status, list] = [problemBox(), statusLine(), h("div", "changes")];
   const [next, chosen] = [oneAtATime(left), selection()];
 
   /** @param {number} most */
@@ -31,19 +33,19 @@ export function diffTab(left, topic) {
     left.throwIfAborted();
     const over = next();
     line.beginBeforeLatest();
-    const { from, to } = line.values();
+    fill(list);
+    fill(status);
+    const { from, to } = await line.values(over);
     const asked = { from, to, prefix: prefix.value };
     remember({ prefix: asked.prefix });
-    fill(list);
     fill(status, "Comparing…");
     const url = path`state/${topic}/diff`;
     const { headers, rows } = await lines(
-      url + query({ ...asked, ...DECODED }),
+      url + query({ ...asked, ...DECODED, fields: "true" }),
       over,
       most,
       "first",
     ).finally(() => over.aborted || fill(status));
-    line.resolved(headers.get("ottla-time"));
     const [added, changed, removed] = ["added", "changed", "removed"].map((name) =>
       Number(headers.get(`ottla-${name}`)),
     );
@@ -57,11 +59,13 @@ export function diffTab(left, topic) {
       ...CHANGE_COLUMNS,
     ];
     const [revertChosen, revertAll] = revertButtons(topic, cut, asked.prefix, chosen);
+    const period = { from: cut, to: headers.get("ottla-at") ?? "", prefix: asked.prefix };
+    const undoWrites = action("Undo writes", ["WRITE", "topic"], () => undo(topic, period));
     // Reverting all keys would also undo what was written after To, which the table does not list.
-    const isUpToNow = ["", "latest", "now"].includes(to);
+    const buttons = [undoWrites, chosen.chooseAll(rows), revertChosen, to === "" && revertAll];
     list.replaceChildren(
-      h("div", "bar", chosen.chooseAll(rows), revertChosen, isUpToNow && revertAll),
       table(rows, columns, asked.prefix ? `No key differs. ${PREFIX_NOTE}` : "No key differs."),
+      h("div", "bar pinned", ...buttons),
       h(
         "div",
         "bar",

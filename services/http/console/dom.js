@@ -1,8 +1,8 @@
 // The building blocks of pages. Strings always become text nodes, never markup.
 
 import { parameter, remember } from "./address.js";
-import { Problem } from "./api.js";
-import { count, localInput } from "./format.js";
+import { Problem, ask, dryRun, oneAtATime } from "./api.js";
+import { count } from "./format.js";
 
 /** @typedef {Node | string | number | false | null | undefined} Child */
 /**
@@ -86,6 +86,10 @@ export const p = (...children) => h("p", {}, ...children);
 
 /** @type {(...children: Child[]) => HTMLElement} */
 export const actions = (...children) => h("span", "actions", ...children);
+
+/** @type {(texts: string[], className?: string) => HTMLElement[]} */
+export const sentences = (texts, className = "warning") =>
+  texts.map((text) => h("p", className, `${text[0].toUpperCase()}${text.slice(1)}.`));
 
 export const statusLine = () => h("p", { className: "faint", role: "status" });
 
@@ -207,6 +211,22 @@ export async function attempt(box, work) {
 }
 
 /**
+ * Returns a place for content whose code is loaded only now.
+ * @type {<Module>(left: AbortSignal, code: Promise<Module>, draw: (it: Module) => Node[]) => Node[]}
+ */
+export function later(left, code, draw) {
+  const [place, problem] = [h("div"), problemBox()];
+  attempt(problem, async () => {
+    const loaded = await code.catch(() => {
+      throw new Problem({ detail: "the page cannot be loaded", hint: "reload it in the browser" });
+    });
+    left.throwIfAborted();
+    place.append(...draw(loaded));
+  });
+  return [problem, place];
+}
+
+/**
  * Runs `refresh` periodically while the page is visible. Returns the element that shows its errors.
  * @param {AbortSignal} left
  * @param {() => Promise<void>} refresh
@@ -239,7 +259,11 @@ export function dialogue(name, content, action) {
   const close = button(action ? "Cancel" : "Close", () => dialog.close());
   const form = h("form", {}, h("h2", {}, name), ...content, box, h("div", "bar", close, submit));
   const dialog = h("dialog", { ariaLabel: name }, form);
-  dialog.onclose = () => dialog.remove();
+  const closed = new AbortController();
+  dialog.onclose = () => {
+    closed.abort();
+    dialog.remove();
+  };
   form.onsubmit = async (event) => {
     event.preventDefault();
     submit.disabled = true;
@@ -248,67 +272,103 @@ export function dialogue(name, content, action) {
   };
   document.querySelector("main")?.append(dialog);
   dialog.showModal();
-  return { form, submit, box };
+  return { form, submit, box, closed: closed.signal };
 }
 
 /**
  * Opens a dialog that shows what an action will do. The action can be confirmed only after that.
  * @template Plan
  * @param {string} name
- * @param {() => Promise<Plan>} look
- * @param {(plan: Plan) => {content: Child[], isEmpty?: boolean}} show
+ * @param {(over: AbortSignal) => Promise<Plan>} look
+ * @param {(plan: Plan) => {content: Child[], isEmpty?: boolean, isHarmless?: boolean}} show
  * @param {[verb: string, act: (plan: Plan) => Promise<unknown>]} action
  * @param {Child[]} [fields] inputs on which the plan depends
+ * @param {boolean} [waits] whether the plan is made only when the user presses Preview
  */
-export function previewed(name, look, show, [verb, act], fields = []) {
+export function previewed(name, look, show, [verb, act], fields = [], waits = false) {
   const preview = h("div", { role: "status" });
-  /** @type {Plan} */
-  let plan;
-  let looks = 0;
-  const { submit, box } = dialogue(
-    name,
-    [h("div", { oninput: refresh }, ...fields), preview],
-    [verb, () => act(plan), "danger"],
-  );
-  async function refresh() {
-    const own = ++looks;
-    submit.disabled = true;
+  /** @type {{plan: Plan} | undefined} */
+  let shown;
+  const inputs = h("div", { oninput: () => (waits ? discard() : refresh()) }, ...fields);
+  const dialog = dialogue(name, [inputs, preview], [verb, async () => shown && act(shown.plan)]);
+  const { form, submit, box } = dialog;
+  const [next, confirm] = [oneAtATime(dialog.closed), form.onsubmit];
+  form.onsubmit = (event) => {
+    event.preventDefault();
+    return shown ? confirm?.call(form, event) : refresh();
+  };
+  // A key that is held down or a double click must not confirm a plan that has only just appeared.
+  form.onkeydown = (event) => {
+    if (event.repeat && event.key === "Enter") event.preventDefault();
+  };
+  submit.onclick = (event) => event.detail < 2;
+
+  function discard() {
+    shown = undefined;
+    fill(preview);
+    if (waits) Object.assign(submit, { textContent: "Preview", className: "", disabled: false });
+    else submit.disabled = true;
+    return next();
+  }
+
+  function refresh() {
+    const over = discard();
     fill(preview, h("p", "faint", "Checking…"));
-    await attempt(box, async () => {
-      const found = await look().finally(() => own === looks && fill(preview));
-      if (own !== looks) return;
-      const { content, isEmpty = false } = show((plan = found));
+    attempt(box, async () => {
+      const plan = await look(over).finally(() => {
+        over.throwIfAborted();
+        fill(preview);
+      });
+      const { content, isEmpty = false, isHarmless } = show(plan);
+      shown = { plan };
       fill(preview, ...content);
-      submit.disabled = isEmpty;
+      Object.assign(submit, {
+        textContent: verb,
+        disabled: isEmpty,
+        className: isHarmless ? "" : "danger",
+      });
+      if (waits) [submit, preview].forEach((one) => one.scrollIntoView({ block: "nearest" }));
     });
   }
-  refresh();
+
+  if (waits) discard();
+  else refresh();
+  return dialog;
 }
 
 /**
- * Form fields for a position in a topic: one of `words`, an offset or a time.
- * @param {string} name
- * @param {[value: string, text: string][]} words
+ * Like `previewed`, for a form that the user fills in first.
+ * @type {typeof previewed}
  */
-export function placeFields(name, words, initial = "") {
-  const kind = choice([...words, ["offset", "An offset"], ["time", "A time"]]);
-  const offset = h("input", { type: "number", min: "0", required: true });
-  const time = h("input", { type: "datetime-local", step: "0.001", required: true });
-  const fields = [field(name, kind), field("Offset", offset), field("Local time", time)];
-  const show = () => {
-    fields[1].hidden = offset.disabled = kind.value !== "offset";
-    fields[2].hidden = time.disabled = kind.value !== "time";
+export const planned = (name, look, show, action, fields) =>
+  previewed(name, look, show, action, fields, true);
+
+/**
+ * Opens a dialog for one request, which is sent after its dry run has been shown.
+ * @param {string} name
+ * @param {() => [method: string, url: string, body?: unknown]} request
+ * @param {(plan: any) => Child[]} show
+ * @param {[verb: string, done: (answer: any) => unknown]} action
+ * @param {Child[]} [fields] the form from which the request is made
+ */
+export function checked(name, request, show, [verb, done], fields = []) {
+  const isForm = fields.length > 0;
+  previewed(
+    name,
+    () => dryRun(...request()),
+    (plan) => ({ content: show(plan), isHarmless: isForm }),
+    [verb, () => ask(...request()).then(done)],
+    fields,
+    isForm,
+  );
+}
+
+/** @param {string} topic whose name must be typed before it loses data */
+export function confirmation(topic) {
+  const typed = h("input", { required: true });
+  const check = () => {
+    if (typed.value !== topic)
+      throw new Problem({ detail: "the name does not match", hint: `type ${topic}` });
   };
-  if (initial.startsWith("@") && !Number.isNaN(Date.parse(initial.slice(1)))) {
-    [kind.value, time.value] = ["time", localInput(Date.parse(initial.slice(1)))];
-  } else if (/^\d+$/.test(initial)) [kind.value, offset.value] = ["offset", initial];
-  else if (words.some(([word]) => word === initial)) kind.value = initial;
-  kind.oninput = show;
-  show();
-  /** Returns the position in the notation of the HTTP API. */
-  const place = () => {
-    if (kind.value === "time") return `@${new Date(time.value).toISOString()}`;
-    return kind.value === "offset" ? offset.value : kind.value;
-  };
-  return { fields, place };
+  return { input: field("Type the topic's name", typed), check };
 }

@@ -34,9 +34,6 @@ export function time(ms) {
   return local.toISOString().replace("T", " ").replace("Z", "");
 }
 
-/** @param {number} ms the time for an input of type datetime-local */
-export const localInput = (ms) => time(ms).replace(" ", "T");
-
 /** @type {(number: number, noun: string) => string} */
 export const counted = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
 

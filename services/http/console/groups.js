@@ -1,7 +1,7 @@
 // Groups of all types: the lag of each, and resetting or deleting its offsets after a preview.
 
 import { reload } from "./address.js";
-import { ask, path, query } from "./api.js";
+import { ask, dryRun, path, query } from "./api.js";
 import { charts } from "./charts.js";
 import {
   attempt,
@@ -10,8 +10,10 @@ import {
   filter,
   h,
   keepFresh,
+  later,
   leftOut,
-  placeFields,
+  problemBox,
+  tabbed,
   table,
   tile,
   title,
@@ -20,7 +22,8 @@ import {
   update,
 } from "./dom.js";
 import { count, duration, time } from "./format.js";
-import { action } from "./rights.js";
+import { action, ifAllowed } from "./rights.js";
+import { placeFields } from "./times.js";
 import { topicLink } from "./topics.js";
 
 /**
@@ -78,16 +81,10 @@ export function groupList(left, topic) {
 }
 
 /** @type {import("./main.js").Page} */
-export function groupPage(left, name) {
-  const [summary, content] = [h("div"), h("div")];
+export function groupPage(left, name, tab) {
+  const [problem, body] = [problemBox(), h("div")];
   /** @type {() => Promise<Group>} */
   const describe = () => ask("GET", path`admin/consumer-groups/${name}`);
-  const problem = keepFresh(left, async () => {
-    const group = await describe();
-    const [tiles, ...rest] = described(group);
-    update(summary, tiles, hiddenTopics(group.filtered));
-    update(content, ...rest);
-  });
   const head = title(
     name,
     action("Reset offsets", ["READ", "group"], () =>
@@ -101,7 +98,33 @@ export function groupPage(left, name) {
     ),
     action("Delete group", ["DELETE", "group"], () => deleteGroup(name, describe), "bad"),
   );
-  return [head, problem, summary, charts(left, "group", name), content];
+  const [summary, content] = [h("div"), h("div")];
+  const state = keepFresh(left, async () => {
+    const group = await describe();
+    const [tiles, ...rest] = described(group);
+    update(summary, tiles, hiddenTopics(group.filtered));
+    update(content, ...rest);
+    if (body.firstChild) return;
+    const overview = () => [summary, charts(left, "group", name), content];
+    body.append(...(group.type === "share" ? queueTabs(left, name, tab, overview) : overview()));
+  });
+  return [head, problem, state, body];
+}
+
+/** @type {(left: AbortSignal, name: string, tab: string, overview: () => Node[]) => Node[]} */
+function queueTabs(left, name, tab, overview) {
+  const url = path`admin/consumer-groups/${name}/config`;
+  const settings = () =>
+    later(left, import("./config.js"), (it) =>
+      it.configuration(url, ["group", name], /share\.|deadletter/),
+    );
+  const letters = () =>
+    later(left, import("./dead_letters.js"), (it) => it.deadLetters(left, name));
+  return tabbed(path`#/groups/${name}/`, tab, [
+    ["lag", "Lag", overview],
+    ["dead-letters", "Dead letters", () => ifAllowed(["DESCRIBE_CONFIGS", "group"], letters)],
+    ["settings", "Settings", () => ifAllowed(["DESCRIBE_CONFIGS", "group"], settings)],
+  ]);
 }
 
 /** @param {string} type */
@@ -127,34 +150,34 @@ const afterwards = (type) =>
 /** @type {(name: string, describe: () => Promise<Group>) => void} */
 function deleteGroup(name, describe) {
   /** @param {Group} group */
-  const show = ({ type, members, offsets, filtered }) => ({
+  const show = ({ type, offsets, filtered }) => ({
     content: [
-      members.length > 0 && h("p", "warning", "Stop the group's consumers first."),
       p("The group will be deleted with these offsets. ", afterwards(type)),
       committedTable(type, offsets),
       filtered === true && p("Its offsets in topics that you may not describe are deleted too."),
     ],
   });
-  const act = () =>
-    ask("DELETE", path`admin/consumer-groups/${name}`).then(() => (location.hash = "#/groups"));
-  previewed(`Delete ${name}`, describe, show, ["Delete", act]);
+  const url = path`admin/consumer-groups/${name}`;
+  const act = () => ask("DELETE", url).then(() => (location.hash = "#/groups"));
+  previewed(`Delete ${name}`, () => dryRun("DELETE", url).then(describe), show, ["Delete", act]);
 }
 
 /** @param {Group} group */
 function deleteOffsets({ group, type, offsets }) {
   const topics = new Set(offsets.filter((one) => one.committed !== null).map((one) => one.topic));
   const topic = choice([...topics].map((name) => [name, name]));
+  const url = () => path`admin/consumer-groups/${group}/offsets/${topic.value}`;
   previewed(
     `Delete offsets of ${group}`,
-    async () => offsets.filter((one) => one.topic === topic.value),
+    async () => {
+      if (topic.value) await dryRun("DELETE", url());
+      return offsets.filter((one) => one.topic === topic.value);
+    },
     (own) => ({
       isEmpty: own.length === 0,
       content: [p("These offsets will be deleted. ", afterwards(type)), committedTable(type, own)],
     }),
-    [
-      "Delete",
-      () => ask("DELETE", path`admin/consumer-groups/${group}/offsets/${topic.value}`).then(reload),
-    ],
+    ["Delete", () => ask("DELETE", url()).then(reload)],
     [field("Topic", topic)],
   );
 }
@@ -239,11 +262,12 @@ function reset({ group, type, members, offsets, filtered }, moved) {
   const topic = choice([["", "All topics with offsets"]]);
   for (const name of new Set(offsets.map((one) => one.topic))) topic.append(h("option", {}, name));
   const url = path`admin/consumer-groups/${group}/reset`;
-  /** @returns {Promise<Move[]>} */
-  const look = async () => {
+  /** @type {(over: AbortSignal) => Promise<Move[]>} */
+  const look = async (over) => {
     if (!fields.every((one) => one.querySelector("input")?.checkValidity() ?? true)) return [];
-    return (await ask("POST", url, { to: place(), topic: topic.value || null, dry_run: true }))
-      .offsets;
+    return (
+      await ask("POST", url, { to: await place(over), topic: topic.value || null, dry_run: true })
+    ).offsets;
   };
   /** @param {Move[]} moves */
   const show = (moves) => ({

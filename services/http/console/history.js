@@ -2,6 +2,7 @@
 
 import { parameter, reload } from "./address.js";
 import { ask, lines, path, query } from "./api.js";
+import { blame, headersCell } from "./blame.js";
 import {
   actions,
   attempt,
@@ -19,7 +20,7 @@ import { hasSchema } from "./produce.js";
 import { historyLink, inspect } from "./record.js";
 import { revert } from "./revert.js";
 import { action } from "./rights.js";
-import { cutAt } from "./timeline.js";
+import { cutAt } from "./times.js";
 import { DECODED, brief, change, keyId, keyOfId } from "./values.js";
 
 /** @typedef {import("./values.js").Message} Message */
@@ -50,7 +51,9 @@ export function historyTab(left, topic) {
       key instanceof Object
         ? key.base64
         : btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join("")) || "=";
-    const url = path`state/${topic}/keys/${base64}/history` + query({ base64: "true", ...DECODED });
+    const url =
+      path`state/${topic}/keys/${base64}/history` +
+      query({ base64: "true", fields: "true", ...DECODED });
     /** @type {{rows: Message[], total: number}} */
     const { rows, total } = await lines(url, left, RECORDS_MAX + 1, "last");
     if (total === 0 && typeof key === "string" && (await hasSchema(topic, "key"))) {
@@ -90,6 +93,12 @@ export function historyTab(left, topic) {
     );
     fill(
       list,
+      total > 0 &&
+        h(
+          "div",
+          "bar",
+          button("Blame", () => blame(topic, base64)),
+        ),
       table(
         shown,
         [
@@ -97,25 +106,10 @@ export function historyTab(left, topic) {
           [
             "Change",
             ({ one, before }) =>
-              one.value === null ? h("span", "bad", "deleted") : change(before, one.value),
+              one.value === null ? h("span", "bad", "deleted") : change(before, one.value, one),
             "text",
           ],
-          [
-            "Headers",
-            ({ one }) =>
-              one.headers.length > 0 &&
-              brief(
-                one.headers
-                  .map(({ key, value }) =>
-                    [key, value]
-                      .map((part) => (part instanceof Object ? "(binary)" : part))
-                      .join("="),
-                  )
-                  .join(" "),
-                "",
-              ),
-            "field",
-          ],
+          ["Headers", ({ one }) => headersCell(one), "field"],
           [
             "Record",
             ({ one }) =>

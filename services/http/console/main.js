@@ -20,6 +20,7 @@ const SECTIONS = [
   ["", "Overview", () => import("./overview.js").then((it) => [it.overviewPage])],
   ["topics", "Topics", () => import("./topics.js").then((it) => [it.topicsPage, it.topicPage])],
   ["groups", "Groups", () => import("./groups.js").then((it) => [it.groupsPage, it.groupPage])],
+  ["tables", "Tables", () => import("./tables.js").then((it) => [it.tablesPage])],
   [
     "schemas",
     "Schemas",

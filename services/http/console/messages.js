@@ -11,33 +11,24 @@ import {
   field,
   fill,
   h,
-  placeFields,
   problemBox,
   statusLine,
   table,
   update,
 } from "./dom.js";
 import { downloads } from "./download.js";
-import { count, counted, time } from "./format.js";
+import { time } from "./format.js";
 import { hasSchema, produce } from "./produce.js";
 import { inspect } from "./record.js";
 import { action } from "./rights.js";
+import { PAGE_RECORDS, backwards, forwards, heldBackNote } from "./scan.js";
+import { placeFields } from "./times.js";
 import { DECODED, brief, valueCell } from "./values.js";
 
-/**
- * @typedef {import("./values.js").Message} Message
- * @typedef {{records: Message[], cursor: string, done: boolean, scanned: number,
- *   remaining: number}} Page
- */
+/** @typedef {import("./values.js").Message} Message */
 
-const PAGE_RECORDS = 100;
-/** The newest records are found by reading about this many from the ends of all partitions. */
-const ENDS_RECORDS = 2000;
 const LIVE_DRAW_MS = 200;
 const FILTER_HELP = 'Terms such as: status=paid amount>100 key~ab header.source=web "any text"';
-
-/** @type {(a: Message, b: Message) => number} */
-const newestFirst = (a, b) => b.timestamp - a.timestamp || b.offset - a.offset;
 
 /** @type {import("./main.js").Page} */
 export function messages(left, topic) {
@@ -106,56 +97,45 @@ export function messages(left, topic) {
     fill(status, text);
   }
 
-  /** @param {Record<string, string>} asked */
-  async function read(asked) {
+  /**
+   * @param {import("./scan.js").Scan} scan
+   * @param {string} all the URL of all matching records
+   */
+  async function read(scan, all) {
     const over = begin();
-    const isNewest = asked.from.startsWith("-");
-    const from = isNewest ? "start" : asked.from;
-    const all =
-      path`api/v1/topics/${topic}/stream` +
-      query({ ...asked, from, cursor: "", until: "end", decode: "json" });
-    /** @type {Message[]} */
-    let records = [];
-    let [cursor, scanned, done] = [asked.cursor ?? "", 0, false];
-    [more.onclick, scanning.hidden] = [null, isNewest];
+    let isEmpty = true;
+    [more.onclick, scanning.hidden] = [null, false];
     progress.removeAttribute("value");
     fill(status, "Reading…");
     try {
-      while (!done && (isNewest ? scanned < 2 * ENDS_RECORDS : records.length < PAGE_RECORDS)) {
-        const limit = String(isNewest ? 2 * ENDS_RECORDS : PAGE_RECORDS - records.length);
-        const url =
-          path`api/v1/topics/${topic}/records` + query({ ...asked, ...DECODED, cursor, limit });
-        /** @type {Page} */
-        const page = await ask("GET", url, undefined, over);
-        ({ cursor, done } = page);
-        scanned += page.scanned;
-        records.push(...page.records);
-        if (isNewest) records = records.sort(newestFirst).slice(0, PAGE_RECORDS);
+      for await (const found of scan(over)) {
+        const { records, following } = found;
+        isEmpty = records.length === 0;
         draw(records);
-        update(below, ...(records.length > 0 ? downloads(topic, records, all) : []));
-        progress.value = scanned / Math.max(1, scanned + page.remaining);
-        const end = done ? ", up to the end" : `, ${count(page.remaining)} left`;
-        const found = `${count(records.length)} of ${count(scanned)} records match${end}.`;
-        fill(status, isNewest ? `The newest ${counted(records.length, "record")}.` : found);
-        more.onclick = () => attempt(problem, () => read({ ...asked, cursor }));
+        // A file is in log order, so that importing it leaves each key with its newest value.
+        const saved = records.toSorted((a, b) => a.partition - b.partition || a.offset - b.offset);
+        update(below, ...(isEmpty ? [] : downloads(topic, saved, all)));
+        progress.value = found.progress;
+        fill(status, found.text, h("span", "warning", heldBackNote(found)));
+        more.onclick = following ? () => attempt(problem, () => read(following, all)) : null;
       }
-      more.hidden = done || isNewest;
+      more.hidden = !more.onclick;
     } catch (error) {
-      if (!over.aborted && records.length === 0)
-        [list, below, status].forEach((part) => fill(part));
+      if (!over.aborted && isEmpty) [list, below, status].forEach((part) => fill(part));
       throw error;
     } finally {
       if (!over.aborted) scanning.hidden = true;
     }
   }
 
-  function show() {
-    const partitions = partition.value ? 1 : partition.length - 1;
-    const each = Math.min(PAGE_RECORDS, Math.ceil(ENDS_RECORDS / partitions));
-    // A filter covers the whole topic, not only its newest records.
-    const unplaced = terms.value.trim() ? "start" : `-${each}`;
-    remember({ from: place() === "newest" ? "" : place() });
-    return read({ ...wanted(), from: place() === "newest" ? unplaced : place() });
+  async function show() {
+    const chosen = await place(begin());
+    const isNewest = chosen === "newest";
+    remember({ from: isNewest ? "" : chosen });
+    const asked = { ...wanted(), from: isNewest ? "start" : chosen };
+    const all =
+      path`api/v1/topics/${topic}/stream` + query({ ...asked, until: "end", decode: "json" });
+    return read((isNewest ? backwards : forwards)(topic, asked), all);
   }
 
   function follow() {

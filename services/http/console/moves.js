@@ -2,7 +2,7 @@
 
 import { reload } from "./address.js";
 import { Problem, ask } from "./api.js";
-import { actions, checkField, dialogue, h, p, previewed, table, update } from "./dom.js";
+import { actions, checkField, checked, h, p, previewed, table, update } from "./dom.js";
 import { count, counted, duration, size } from "./format.js";
 import { action } from "./rights.js";
 
@@ -122,15 +122,25 @@ function decommission(id) {
   );
 }
 
-/** @type {(verb: string, text: string, act: () => Promise<unknown>) => HTMLElement} */
-const undoing = (verb, text, act) =>
-  action(verb, ALTER, () => dialogue(verb, [p(text)], ["Confirm", act]));
+/** @type {(verb: string, text: string, url: string, then?: typeof done) => HTMLElement} */
+const undoing = (verb, text, url, then = reload) =>
+  action(verb, ALTER, () =>
+    checked(
+      verb,
+      () => ["DELETE", url],
+      ({ partitions }) => [
+        p(text),
+        partitions > 0 && p(`This affects ${counted(partitions, "partition")}.`),
+      ],
+      ["Confirm", then],
+    ),
+  );
 
 /** @type {(id: number, progress: Progress) => HTMLElement} */
 export function brokerActions(id, { nodes }) {
   const state = nodes.find((one) => one.node === id)?.state;
   /** @param {string} what */
-  const end = (what) => () => ask("DELETE", `admin/brokers/${id}/${what}`).then(reload);
+  const end = (what) => `admin/brokers/${id}/${what}`;
   const buttons =
     state === "decommissioning"
       ? [
@@ -187,7 +197,8 @@ export function movesView(place) {
     const cancel = undoing(
       "Cancel moves",
       "All moves in progress are cancelled, and their partitions keep the old replicas. A decommission starts its moves again.",
-      () => ask("DELETE", "admin/moves").then(done),
+      "admin/moves",
+      done,
     );
     update(
       place,

@@ -1,9 +1,10 @@
 // The dialog that writes a record. If the topic has a schema, the record is encoded with it unless
 // the user chooses raw bytes.
 
-import { Problem, ask, path, query } from "./api.js";
-import { attempt, checkField, choice, dialogue, field, h } from "./dom.js";
+import { Problem, ask, path } from "./api.js";
+import { attempt, checkField, choice, field, h, planned } from "./dom.js";
 import { indented } from "./format.js";
+import { planWrite, shownWrite } from "./write.js";
 
 /**
  * @typedef {import("./values.js").Message} Message
@@ -25,8 +26,9 @@ export const hasSchema = (topic, part = "value") =>
  * @param {"Key" | "Value"} part
  * @param {Version | undefined} version the latest version of the part's subject
  * @param {import("./values.js").SchemaId} [own] the schema of the record that is being copied
+ * @param {string} [type] the Protobuf message type of its value, unless that is the first
  */
-async function encoding(part, version, own) {
+async function encoding(part, version, own, type = "") {
   /** @type {[string, string][]} */
   const options = [];
   if (typeof own === "number" && own !== version?.id)
@@ -37,15 +39,16 @@ async function encoding(part, version, own) {
       `${version.schemaType ?? "AVRO"}, version ${version.version}`,
     ]);
   const chosen = choice([...options, ["", "Raw bytes, without the schema"]]);
-  const message = h("input", { placeholder: "the first in the schema" });
+  const message = h("input", { placeholder: "the first in the schema", value: type });
   /** @type {Pick<Version, "schemaType" | "schema"> | undefined} */
   const first =
     typeof own === "number" && own !== version?.id
       ? await ask("GET", `schema-registry/schemas/ids/${own}`)
       : version;
   const isProtobuf = [first, version].some((one) => one?.schemaType === "PROTOBUF");
-  // A decoded record does not tell its message type, and the first one may be another event.
+  // A decoded key does not tell its message type, and the first one may be another key.
   if (
+    part === "Key" &&
     own !== undefined &&
     isProtobuf &&
     Number(first?.schema.match(/\bmessage\s+\w+\s*\{/g)?.length) > 1
@@ -86,10 +89,35 @@ function header(line) {
   return { key: line.slice(0, at), value: line.slice(at + 1) };
 }
 
+/**
+ * An input drops line breaks, and a text area turns each into LF. This returns the text for such a
+ * control, and the function that restores its line breaks.
+ * @type {(bytes: unknown, isOneLine: boolean) => [shown: string, restore: (typed: string) => string]}
+ */
+function withLineBreaks(bytes, isOneLine) {
+  const text = String(bytes ?? "");
+  if (!(isOneLine ? /[\r\n]/ : /\r/).test(text)) return [text, (typed) => typed];
+  if (!isOneLine && !/\r(?!\n)|(?<!\r)\n/.test(text))
+    return [text.replaceAll("\r", ""), (typed) => typed.replaceAll("\n", "\r\n")];
+  return [
+    text.replaceAll("\r", "␍").replaceAll("\n", isOneLine ? "␊" : "\n"),
+    (typed) => typed.replaceAll("␍", "\r").replaceAll("␊", "\n"),
+  ];
+}
+
+/** @param {Message} one whose key and value must pass through the form unchanged */
+export const isEditable = (one) =>
+  [one.key, one.value].every((bytes, at) => {
+    const [shown, restore] = withLineBreaks(bytes, at === 0);
+    return restore(shown) === (bytes ?? "");
+  });
+
 /** @type {(topic: string, written: (stored: Message) => unknown, copied?: Message) => void} */
 export function produce(topic, written, copied) {
-  const key = h("input", { placeholder: "none", value: String(copied?.key ?? "") });
-  const value = h("textarea", { rows: 6, value: String(copied?.value ?? "") });
+  const [keyText, restoreKey] = withLineBreaks(copied?.key, true);
+  const [valueText, restoreValue] = withLineBreaks(copied?.value, false);
+  const key = h("input", { placeholder: "none", value: keyText });
+  const value = h("textarea", { rows: 6, value: valueText });
   const tombstone = h("input", { checked: copied?.value === null });
   // A header with a schema id would contradict the id in front of the encoded bytes.
   const kept =
@@ -102,18 +130,9 @@ export function produce(topic, written, copied) {
   const partition = h("input", {
     type: "number",
     min: "0",
-    placeholder: "chosen by key",
-    value: String(copied?.partition ?? ""),
+    placeholder: "the one that has the key",
   });
-  const where = h(
-    "p",
-    "faint",
-    "A tombstone must go to the partition that has the key, and clients differ in how they choose it. The key's history shows it.",
-  );
-  const onTombstone = () => {
-    value.disabled = partition.required = tombstone.checked;
-    where.hidden = !tombstone.checked;
-  };
+  const onTombstone = () => (value.disabled = tombstone.checked);
   tombstone.oninput = onTombstone;
   onTombstone();
   const [ofKey, ofValue] = [h("div"), h("div")];
@@ -126,27 +145,31 @@ export function produce(topic, written, copied) {
     ]);
     encodings = await Promise.all([
       encoding("Key", forKey, copied?.key_schema_id),
-      encoding("Value", forValue, copied?.value_schema_id),
+      encoding("Value", forValue, copied?.value_schema_id, copied?.value_message),
     ]);
     [ofKey, ofValue].forEach((place, at) =>
       place.replaceChildren(h("div", {}, ...(encodings?.[at].fields ?? []))),
     );
   };
-  const send = async () => {
+  /** @param {AbortSignal} over */
+  const look = async (over) => {
     // Without an answer from the registry nothing is sent, because raw bytes must be a choice.
+    await loading;
     if (!encodings) await loadSchemas();
     if (!dialog.form.checkValidity()) throw new Problem({ detail: "a field is empty", hint: "" });
     const asked = Object.assign({}, ...(encodings ?? []).map((one) => one.asked()));
-    const stored = await ask("POST", path`produce/${topic}` + query(asked), {
-      key: key.value || (copied?.key === "" ? "" : null),
-      value: tombstone.checked ? null : value.value,
+    // A copy without a key stays in order with the other records of its partition.
+    const unnamed = copied?.key === null && !key.value ? copied.partition : null;
+    const record = {
+      key: restoreKey(key.value) || (copied?.key === "" ? "" : null),
+      value: tombstone.checked ? null : restoreValue(value.value),
       headers: headers.value
         .split("\n")
         .filter((line) => line.trim())
         .map(header),
-      partition: partition.value ? partition.valueAsNumber : null,
-    });
-    written(stored);
+      partition: partition.value ? partition.valueAsNumber : unnamed,
+    };
+    return planWrite(topic, record, over, asked);
   };
   const fields = [
     field("Key", key),
@@ -156,8 +179,13 @@ export function produce(topic, written, copied) {
     checkField("Tombstone, which deletes the key", tombstone),
     field("Headers", headers),
     field("Partition", partition),
-    where,
   ];
-  const dialog = dialogue(`Produce to ${topic}`, fields, ["Send", send]);
-  attempt(dialog.box, loadSchemas);
+  const dialog = planned(
+    `Produce to ${topic}`,
+    look,
+    (plan) => ({ content: shownWrite(plan), isHarmless: plan.message.value !== null }),
+    ["Send", (plan) => plan.send().then(written)],
+    fields,
+  );
+  const loading = attempt(dialog.box, loadSchemas);
 }

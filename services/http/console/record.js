@@ -1,12 +1,13 @@
 // One record in full, with copying it and sending it again.
 
-import { Problem, ask, path, query } from "./api.js";
+import { Problem, path, query } from "./api.js";
 import { dialogue, h, p, previewed } from "./dom.js";
 import { copyButton, recordJson } from "./download.js";
 import { time } from "./format.js";
-import { produce } from "./produce.js";
+import { isEditable, produce } from "./produce.js";
 import { action } from "./rights.js";
 import { brief, decodingMark, keyId, whole } from "./values.js";
+import { planWrite, shownWrite, storedRecord } from "./write.js";
 
 /** @typedef {import("./values.js").Message} Message */
 
@@ -55,6 +56,7 @@ export function inspect(topic, one, written) {
         instead(() => sendAgain(topic, one, written)),
       ),
       isText &&
+        isEditable(one) &&
         hasPlainHeaders &&
         !hasGuid &&
         action(
@@ -69,29 +71,23 @@ export function inspect(topic, one, written) {
 
 /** @type {typeof inspect} */
 function sendAgain(topic, one, written) {
-  // The listed record may be decoded, so its bytes are read again.
-  const look = async () => {
-    const [partition, from, until] = [one.partition, one.offset, one.offset + 1].map(String);
-    /** @type {{records: Message[]}} */
-    const { records } = await ask(
-      "GET",
-      path`api/v1/topics/${topic}/records` + query({ partition, from, until }),
-    );
-    if (records[0]?.offset === one.offset) return records[0];
+  /** @param {AbortSignal} over */
+  const look = async (over) => {
+    const stored = await storedRecord(topic, one.partition, one.offset);
+    if (stored) return planWrite(topic, stored, over);
     throw new Problem({
       detail: "the record is no longer in the topic",
       hint: "retention or compaction has removed it",
     });
   };
-  const content = [
-    p(
-      `The same key, value and headers are appended to partition ${one.partition} with the current time. Consumers get them as a new record.`,
-    ),
-    p(brief(one.key, "no key")),
-    whole(one.value),
-  ];
-  /** @param {Message} stored */
-  const send = ({ key, value, headers, partition }) =>
-    ask("POST", path`produce/${topic}`, { key, value, headers, partition }).then(written);
-  previewed(`Send again to ${topic}`, look, () => ({ content }), ["Send", send]);
+  /** @param {import("./write.js").WritePlan} plan */
+  const show = (plan) => ({
+    content: [
+      p("Consumers get the same key, value and headers as a new record, with the current time."),
+      p(brief(one.key, "no key")),
+      whole(one.value),
+      ...shownWrite(plan, one.value),
+    ],
+  });
+  previewed(`Send again to ${topic}`, look, show, ["Send", (plan) => plan.send().then(written)]);
 }

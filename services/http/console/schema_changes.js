@@ -2,7 +2,7 @@
 
 import { reload } from "./address.js";
 import { ask, path } from "./api.js";
-import { attempt, button, choice, dialogue, field, fill, h, p } from "./dom.js";
+import { choice, field, h, p, planned, previewed } from "./dom.js";
 import { indented } from "./format.js";
 
 /** @typedef {import("./schemas.js").Version} Version */
@@ -34,43 +34,33 @@ export function register(subject, base) {
     spellcheck: false,
     value: indented(base?.schema ?? ""),
   });
-  const verdict = h("div", { role: "status" });
   const body = () => ({
     schemaType: format.value,
     schema: text.value,
     references: base?.references,
   });
-  const check = async () => {
-    if (!form.reportValidity()) return;
-    /** @type {{is_compatible: boolean, messages?: string[]}} */
-    const { is_compatible, messages = [] } = await ask(
+  const check = () =>
+    ask(
       "POST",
       path`schema-registry/compatibility/subjects/${name.value.trim()}/versions?verbose=true`,
       body(),
     );
-    fill(
-      verdict,
+  /** @param {{is_compatible: boolean, messages?: string[]}} verdict */
+  const show = ({ is_compatible, messages = [] }) => ({
+    isEmpty: !is_compatible,
+    isHarmless: true,
+    content: [
       h("p", is_compatible ? "good" : "bad", is_compatible ? "Compatible." : "Not compatible."),
       ...messages.map((one) => h("pre", {}, one)),
-    );
-  };
+    ],
+  });
   const act = async () => {
     await ask("POST", path`schema-registry/subjects/${name.value.trim()}/versions`, body());
     history.pushState(null, "", path`#/schemas/${name.value.trim()}/latest`);
     reload();
   };
-  const content = [
-    field("Subject", name),
-    field("Format", format),
-    field("Schema", text),
-    button("Check compatibility", () => attempt(box, check)),
-    verdict,
-  ];
-  const { form, box } = dialogue(subject ? "New version" : "New schema", content, [
-    "Register",
-    act,
-  ]);
-  form.oninput = () => fill(verdict);
+  const content = [field("Subject", name), field("Format", format), field("Schema", text)];
+  planned(subject ? "New version" : "New schema", check, show, ["Register", act], content);
 }
 
 /** @type {(subject: string, current?: string) => void} */
@@ -84,7 +74,16 @@ export function setLevel(subject, current) {
   const help = p(
     "The level applies to new versions. With NONE, a new version may break consumers.",
   );
-  dialogue(`Compatibility of ${subject}`, [help, field("Level", level)], ["Save", act]);
+  previewed(
+    `Compatibility of ${subject}`,
+    () => ask("GET", path`schema-registry/config/${subject}?defaultToGlobal=true`),
+    ({ compatibilityLevel: old }) => ({
+      content: [p(h("del", {}, old), " → ", h("ins", {}, level.value))],
+      isHarmless: level.value !== "NONE",
+    }),
+    ["Save", act],
+    [help, field("Level", level)],
+  );
 }
 
 /**

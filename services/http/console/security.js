@@ -7,8 +7,8 @@ import {
   actions,
   attempt,
   barForm,
+  checked,
   choice,
-  dialogue,
   field,
   fill,
   filter,
@@ -84,18 +84,21 @@ function setPassword(existing) {
     readOnly: existing !== undefined,
   });
   const password = h("input", { type: "password", required: true, autocomplete: "new-password" });
-  const act = () =>
-    ask("POST", "admin/users", {
-      name: existing ?? name.value.trim(),
-      password: password.value,
-      replace: existing !== undefined,
-    }).then(reload);
-  const note =
-    existing !== undefined && p("Clients with the old password will fail at their next login.");
-  dialogue(
+  const body = () => ({
+    name: existing ?? name.value.trim(),
+    password: password.value,
+    replace: existing !== undefined,
+  });
+  const effect = () =>
+    existing === undefined
+      ? `User:${body().name} will be able to log in.`
+      : "Clients with the old password will fail at their next login.";
+  checked(
     existing ?? "New user",
-    [note, field("Name", name), field("Password", password)],
-    ["Save", act],
+    () => ["POST", "admin/users", body()],
+    () => [p(effect())],
+    ["Save", reload],
+    [field("Name", name), field("Password", password)],
   );
 }
 
@@ -106,10 +109,11 @@ function users() {
     const text = p(
       "The user will no longer be able to log in. Its ACLs, quotas and open connections remain.",
     );
-    dialogue(
+    checked(
       `Delete ${name}`,
-      [text, own],
-      ["Delete", () => ask("DELETE", path`admin/users/${name}`).then(reload), "danger"],
+      () => ["DELETE", path`admin/users/${name}`],
+      () => [text, own],
+      ["Delete", reload],
     );
   };
   /** @type {import("./dom.js").Column<{name: string, mechanisms: string[]}>[]} */
@@ -161,17 +165,26 @@ function ruleFields(operations) {
 function newAcl() {
   const { fields, values } = ruleFields(`${OPERATIONS} ALL`);
   const [permission, pattern] = [oneOf("ALLOW DENY"), oneOf("LITERAL PREFIXED")];
-  const act = () =>
-    ask("POST", "admin/acls", {
-      ...values(),
-      host: values().host || "*",
-      permission: permission.value,
-      pattern: pattern.value,
-    }).then(reload);
-  dialogue(
+  const body = () => ({
+    permission: permission.value,
+    ...values(),
+    host: values().host || "*",
+    pattern: pattern.value,
+  });
+  const show = () => [
+    h("pre", {}, Object.values(body()).join(" ")),
+    p(
+      permission.value === "DENY"
+        ? "The principal loses this right, even if another ACL allows it."
+        : "The principal gains this right, unless another ACL denies it.",
+    ),
+  ];
+  checked(
     "New ACL",
+    () => ["POST", "admin/acls", body()],
+    show,
+    ["Create", reload],
     [field("Permission", permission), ...fields, field("Pattern", pattern)],
-    ["Create", act],
   );
 }
 
@@ -190,10 +203,11 @@ function acls() {
       acl.permission === "DENY"
         ? "The principal may gain this right."
         : "The principal loses this right, unless another ACL allows it.";
-    dialogue(
+    checked(
       "Delete the ACL",
-      [h("pre", {}, Object.values(acl).join(" ")), p(effect)],
-      ["Delete", () => ask("DELETE", `admin/acls${query(acl)}`).then(reload), "danger"],
+      () => ["DELETE", `admin/acls${query(acl)}`],
+      () => [h("pre", {}, Object.values(acl).join(" ")), p(effect)],
+      ["Delete", reload],
     );
   };
   const { fields, values } = ruleFields(OPERATIONS);
@@ -229,6 +243,10 @@ function acls() {
   ];
 }
 
+/** @param {Quota} one */
+const limitText = (one) =>
+  `The limit ${one.key}=${one.value} of ${[one.user, one.client_id, one.ip].filter(Boolean).join(" with ")}`;
+
 /** @param {Quota} [existing] */
 function setQuota(existing) {
   const [user, client, ip] = [existing?.user, existing?.client_id, existing?.ip].map((value) =>
@@ -246,21 +264,23 @@ function setQuota(existing) {
     required: true,
     value: String(existing?.value ?? ""),
   });
-  const act = () =>
-    ask("PATCH", "admin/quotas", {
-      user: user.value || null,
-      client_id: client.value || null,
-      ip: ip.value || null,
-      key: key.value,
-      value: value.valueAsNumber,
-    }).then(reload);
+  const body = () => ({
+    user: user.value || null,
+    client_id: client.value || null,
+    ip: ip.value || null,
+    key: key.value,
+    value: value.valueAsNumber,
+  });
   const help = h(
     "p",
     "faint",
     "Name a user, a client id or both, or else an address. <default> means each one that has no quota of its own.",
   );
-  dialogue(
+  checked(
     existing ? "Change the quota" : "New quota",
+    () => ["PATCH", "admin/quotas", body()],
+    () => [p(`${limitText(body())} will apply on each broker, in place of any earlier one.`)],
+    ["Save", reload],
     [
       help,
       field("User", user),
@@ -269,22 +289,17 @@ function setQuota(existing) {
       field("Quota", key),
       field("Limit on each broker", value),
     ],
-    ["Save", act],
   );
 }
 
 function quotas() {
   /** @param {Quota} one */
   const remove = (one) => {
-    const text = `The limit ${one.key}=${one.value} of ${[one.user, one.client_id, one.ip].filter(Boolean).join(" with ")} will no longer apply.`;
-    dialogue(
+    checked(
       "Delete the quota",
-      [p(text)],
-      [
-        "Delete",
-        () => ask("PATCH", "admin/quotas", { ...one, value: null }).then(reload),
-        "danger",
-      ],
+      () => ["PATCH", "admin/quotas", { ...one, value: null }],
+      () => [p(`${limitText(one)} will no longer apply.`)],
+      ["Delete", reload],
     );
   };
   /** @type {import("./dom.js").Column<Quota>[]} */

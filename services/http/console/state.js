@@ -1,7 +1,7 @@
 // The state of a topic (the last record of each key) at a cut, page by page, with the fields of its
 // values as columns.
 
-import { parameter, remember, reload } from "./address.js";
+import { parameter, parameters, remember, reload } from "./address.js";
 import { lines, oneAtATime, path, query } from "./api.js";
 import { attempt, barForm, button, field, fill, h, problemBox, statusLine, table } from "./dom.js";
 import { downloads } from "./download.js";
@@ -20,15 +20,30 @@ const PAGE_RECORDS = 100;
 export function stateTab(left, topic) {
   const line = timeline(left, topic, [["at", "At"]], () => show(""));
   const prefix = h("input", { type: "search", value: parameter("prefix") });
+  const conditions = h("span", "contents");
   const [problem, status, list] = [problemBox(), statusLine(), h("div")];
   const [next, chosen, isTyped] = [oneAtATime(left), selection(), hasSchema(topic)];
+
+  /** Returns the conditions, and makes sure that there is an empty field for one more. */
+  function where() {
+    const texts = [...conditions.querySelectorAll("input")].map((one) => one.value.trim());
+    if (texts.every(Boolean)) addCondition("");
+    return texts.filter(Boolean);
+  }
+
+  /** @param {string} value */
+  function addCondition(value) {
+    const input = h("input", { type: "search", value, placeholder: "field=value" });
+    conditions.append(field(conditions.firstChild ? "And" : "Where", input));
+  }
 
   /** @param {string} after the end of the previous page */
   async function read(after) {
     const over = next();
-    const asked = { at: line.values().at, prefix: prefix.value };
-    remember({ prefix: asked.prefix, after });
     fill(list);
+    fill(status);
+    const asked = { where: where(), prefix: prefix.value, at: (await line.values(over)).at };
+    remember({ ...asked, after });
     fill(status, "Reading the log…");
     const url = path`state/${topic}`;
     const { headers, rows } = await lines(
@@ -52,9 +67,11 @@ export function stateTab(left, topic) {
       ],
     ];
     over.throwIfAborted();
-    line.resolved(headers.get("ottla-time"));
     const cut = headers.get("ottla-at") ?? "";
-    const isPast = !["", "latest", "now"].includes(asked.at);
+    const isPast = asked.at !== "";
+    const [revertChosen, revertAll] = revertButtons(topic, cut, asked.prefix, chosen);
+    // Reverting all keys would also change those that the conditions hide.
+    const reverts = [revertChosen, asked.where.length === 0 && revertAll];
     const changes = h(
       "a",
       { href: path`#/topics/${topic}/diff` + query({ from: cut, prefix: asked.prefix }) },
@@ -62,13 +79,7 @@ export function stateTab(left, topic) {
     );
     const following = headers.get("ottla-next");
     list.replaceChildren(
-      h(
-        "div",
-        "bar",
-        ...(isPast
-          ? [chosen.chooseAll(rows), ...revertButtons(topic, cut, asked.prefix, chosen), changes]
-          : []),
-      ),
+      h("div", "bar", ...(isPast ? [chosen.chooseAll(rows), ...reverts, changes] : [])),
       table(
         rows,
         isPast ? [chosen.column, ...columns] : columns,
@@ -97,8 +108,10 @@ export function stateTab(left, topic) {
     submit,
     ...line.fields,
     field("Key begins with", prefix),
+    conditions,
     h("button", { type: "submit" }, "Show"),
   );
+  parameters().getAll("where").forEach(addCondition);
   show(parameter("after"));
   line.load();
   return [line.element, form, problem, status, list];

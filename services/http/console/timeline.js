@@ -1,10 +1,11 @@
 // The timeline of a topic's window with its write activity. One or two cuts are picked on it with
-// the pointer, with a slider, or as text, and are kept in the URL.
+// the pointer, or typed into one field each, and are kept in the URL.
 
 import { parameter, remember } from "./address.js";
 import { ask, oneAtATime, path, query } from "./api.js";
 import { attempt, button, field, fill, h, problemBox, svg } from "./dom.js";
-import { count, localInput, time } from "./format.js";
+import { count, time } from "./format.js";
+import { parseCut, zoned } from "./times.js";
 
 /**
  * @typedef {{from_ms: number, to_ms: number, oldest_ms: number, newest_ms: number,
@@ -12,14 +13,10 @@ import { count, localInput, time } from "./format.js";
  */
 
 const INTERVALS = 90;
-const STEPS = 360;
-/** A slider that is moved with the keys loads its state once it has rested for this long. */
+/** A cut that is moved with the keys loads its state once it has rested for this long. */
 const REST_MS = 200;
 const ZOOM = 4;
 const SPAN_MIN_MS = 400;
-
-/** @param {number} ms */
-export const cutAt = (ms) => new Date(Math.round(ms)).toISOString();
 
 /**
  * @param {AbortSignal} left
@@ -44,60 +41,38 @@ export function timeline(left, topic, names, changed) {
   const cuts = names.map(([name, label]) => {
     const text = h("input", {
       value: parameter(name),
-      placeholder: name === "from" ? "15m or 0:120,1:98" : "latest, 15m or 0:120,1:98",
+      placeholder: `${name === "from" ? "" : "latest, "}15m, today 06:58 or 0:120`,
+      title: "The up and down keys move this time along the timeline.",
     });
-    const local = h("input", { type: "datetime-local", step: "0.001" });
-    const slider = h("input", {
-      type: "range",
-      min: "0",
-      max: String(STEPS),
-      ariaLabel: `${label} on the timeline`,
-    });
-    // The time of a cut that is not written as a time, once a response has told it.
-    const cut = { name, label, text, local, slider, resolvedMs: NaN };
-    text.oninput = () => {
-      cut.resolvedMs = NaN;
-      draw();
-    };
-    local.oninput = () => {
-      text.value = local.value && cutAt(new Date(local.value).getTime());
-      draw();
-    };
-    slider.oninput = () => {
-      place(cut, slider.valueAsNumber / STEPS);
+    const cut = { name, label, text, ms: NaN };
+    text.onkeydown = (event) => {
+      const step = { ArrowUp: 1, ArrowDown: -1 }[event.key];
+      if (!step) return;
+      event.preventDefault();
+      place(cut, (Number.isNaN(cut.ms) ? 1 : partOf(cut)) + step / INTERVALS);
       clearTimeout(resting);
       resting = window.setTimeout(changed, REST_MS);
     };
     return cut;
   });
 
-  /** @param {(typeof cuts)[0]} cut */
-  function timeOf({ text, resolvedMs }) {
-    if (["", "latest"].includes(text.value)) return view?.newest_ms ?? NaN;
-    return /^\d{4}-.*Z$/.test(text.value) ? Date.parse(text.value) : resolvedMs;
-  }
+  /** @param {{ms: number}} cut */
+  const partOf = ({ ms }) =>
+    view
+      ? (Math.min(ms, view.newest_ms) - view.from_ms) / Math.max(1, view.to_ms - view.from_ms)
+      : NaN;
 
-  /** @type {(cut: (typeof cuts)[0], part: number) => void} */
+  /** @type {(cut: {name: string, text: HTMLInputElement, ms: number}, part: number) => void} */
   function place(cut, part) {
     if (!view) return;
     const isLatest = part >= 1 && !parameter("view_to") && cut.name !== "from";
-    cut.text.value = isLatest
-      ? ""
-      : cutAt(view.from_ms + Math.min(1, Math.max(0, part)) * (view.to_ms - view.from_ms));
+    cut.ms = view.from_ms + Math.min(1, Math.max(0, part)) * (view.to_ms - view.from_ms);
+    cut.text.value = isLatest ? "" : zoned(cut.ms);
     draw();
   }
 
   function draw() {
-    const parts = cuts.map((cut) => {
-      const ms = timeOf(cut);
-      if (document.activeElement !== cut.local)
-        cut.local.value = cut.text.value && !Number.isNaN(ms) ? localInput(ms) : "";
-      if (!view || Number.isNaN(ms)) return NaN;
-      const part = (ms - view.from_ms) / Math.max(1, view.to_ms - view.from_ms);
-      cut.slider.valueAsNumber = Math.round(part * STEPS);
-      cut.slider.ariaValueText = cut.text.value ? time(ms) : "latest";
-      return part;
-    });
+    const parts = cuts.map(partOf);
     const known = parts.filter((part) => !Number.isNaN(part));
     const lines = known.map((x) => svg("line", { x1: x, x2: x, y1: 0, y2: 1 }));
     const range =
@@ -139,8 +114,8 @@ export function timeline(left, topic, names, changed) {
           : "";
       fill(
         axis,
-        ...[time(found.from_ms), written + older, time(found.to_ms)].map((text) =>
-          h("span", {}, text),
+        ...[time(found.from_ms).slice(0, -4), written + older, time(found.to_ms).slice(0, -4)].map(
+          (text) => h("span", {}, text),
         ),
       );
       draw();
@@ -149,7 +124,7 @@ export function timeline(left, topic, names, changed) {
   /** @param {number} factor the new width, as a multiple of the current one */
   function zoom(factor) {
     if (!view) return;
-    const times = cuts.map(timeOf).filter((ms) => !Number.isNaN(ms));
+    const times = cuts.map((cut) => cut.ms).filter((ms) => !Number.isNaN(ms));
     const middle = times.length > 0 ? (Math.min(...times) + Math.max(...times)) / 2 : view.to_ms;
     const span = Math.max(SPAN_MIN_MS, (view.to_ms - view.from_ms) * factor);
     const to = Math.min(view.newest_ms, Math.max(view.oldest_ms + span, middle + span / 2));
@@ -185,35 +160,33 @@ export function timeline(left, topic, names, changed) {
 
   const zooms = h(
     "div",
-    "actions",
-    button("Zoom in", () => zoom(1 / ZOOM)),
-    button("Zoom out", () => zoom(ZOOM)),
+    "zooms",
+    Object.assign(
+      button("+", () => zoom(1 / ZOOM)),
+      { ariaLabel: "Zoom in", title: "Zoom in" },
+    ),
+    Object.assign(
+      button("−", () => zoom(ZOOM)),
+      { ariaLabel: "Zoom out", title: "Zoom out" },
+    ),
   );
   return {
-    element: h(
-      "div",
-      "card timeline",
-      picture,
-      ...cuts.map((cut) => cut.slider),
-      axis,
-      zooms,
-      problem,
-    ),
-    fields: cuts.flatMap(({ label, text, local }) => [
-      field(label, text),
-      field(`${label}, local time`, local),
-    ]),
+    element: h("div", "card timeline", picture, zooms, axis, problem),
+    fields: cuts.map(({ label, text }) => Object.assign(field(label, text), { className: "cut" })),
     load,
     /** Returns the cuts in the notation of the HTTP API, and keeps them in the URL. */
-    values() {
-      // The brokers read a time without a zone as UTC, but the console shows local times.
-      for (const { text } of cuts) {
-        const isLocal = /^\d{4}-\d\d-\d\d[ T]\d\d:\d\d(:\d\d(\.\d+)?)?$/.test(text.value.trim());
-        const ms = isLocal ? Date.parse(text.value.trim().replace(" ", "T")) : NaN;
-        if (!Number.isNaN(ms)) text.value = cutAt(ms);
-      }
+    async values(/** @type {AbortSignal} */ over) {
+      const typed = cuts.map(({ text }) => text.value);
+      const parsed = await Promise.all(typed.map((text) => parseCut(text, over)));
+      over.throwIfAborted();
+      const all = Object.fromEntries(
+        parsed.map(({ cut, time_ms }, at) => {
+          const own = Object.assign(cuts[at], { ms: time_ms ?? NaN });
+          if (cut.endsWith("Z") && own.text.value === typed[at]) own.text.value = zoned(own.ms);
+          return [own.name, cut === "latest" && own.name !== "from" ? "" : cut];
+        }),
+      );
       draw();
-      const all = Object.fromEntries(cuts.map(({ name, text }) => [name, text.value.trim()]));
       remember(all);
       return all;
     },
@@ -221,11 +194,6 @@ export function timeline(left, topic, names, changed) {
     beginBeforeLatest() {
       const busy = view?.appended.findLastIndex(Boolean) ?? 0;
       if (!cuts[0].text.value) place(cuts[0], (busy - INTERVALS / 10) / INTERVALS);
-    },
-    /** @param {string | null} resolved the time of the last cut, from a response */
-    resolved(resolved) {
-      cuts[cuts.length - 1].resolvedMs = Date.parse(resolved ?? "");
-      draw();
     },
   };
 }

@@ -1,24 +1,14 @@
 // The dialogs that add partitions to a topic, empty it and delete it.
 
 import { reload } from "./address.js";
-import { Problem, ask, path, query } from "./api.js";
-import { field, h, p, previewed } from "./dom.js";
+import { Problem, ask, dryRun, path, query } from "./api.js";
+import { confirmation, field, h, p, planned, previewed } from "./dom.js";
 import { count, counted, duration } from "./format.js";
 
 /** @typedef {{partitions: import("./topics.js").Partition[], kept_after_deletion_ms: number}} Described */
 
 /** @type {(topic: string) => Promise<Described>} */
 const describe = (topic) => ask("GET", path`admin/topics/${topic}`);
-
-/** @param {string} topic whose name must be typed before it loses its records */
-function confirmation(topic) {
-  const typed = h("input", { required: true });
-  const check = () => {
-    if (typed.value !== topic)
-      throw new Problem({ detail: "the name does not match", hint: `type ${topic}` });
-  };
-  return { input: field("Type the topic's name", typed), check };
-}
 
 /** @param {string} topic */
 async function readers(topic) {
@@ -36,18 +26,21 @@ async function readers(topic) {
 
 /** @param {string} topic */
 export function addPartitions(topic) {
-  const total = h("input", { type: "number", required: true });
+  const total = h("input", { type: "number", min: "2", required: true });
+  const url = path`admin/topics/${topic}/partitions`;
+  const body = () => ({ total: total.valueAsNumber });
   /** @param {Described} described */
   const show = ({ partitions }) => {
-    total.min = total.value = String(partitions.length + 1);
-    const text = `The topic has ${counted(partitions.length, "partition")}. Partitions cannot be removed again. Afterwards a key may be written to another partition, so consumers may see its old and new records out of order.`;
-    return { content: [p(text), field("New number of partitions", total)] };
+    const text = `The topic has ${counted(partitions.length, "partition")}, and gets ${count(total.valueAsNumber - partitions.length)} more. Partitions cannot be removed again. Afterwards a key may be written to another partition, so consumers may see its old and new records out of order.`;
+    return { content: [p(text)] };
   };
-  const act = () =>
-    ask("POST", path`admin/topics/${topic}/partitions`, { total: total.valueAsNumber }).then(
-      reload,
-    );
-  previewed(`Add partitions to ${topic}`, () => describe(topic), show, ["Add", act]);
+  planned(
+    `Add partitions to ${topic}`,
+    () => dryRun("POST", url, body()).then(() => describe(topic)),
+    show,
+    ["Add", () => ask("POST", url, body()).then(reload)],
+    [field("New number of partitions", total)],
+  );
 }
 
 /** @param {string} topic */
@@ -90,7 +83,8 @@ export function remove(topic) {
   const { input, check } = confirmation(topic);
   previewed(
     `Delete ${topic}`,
-    () => Promise.all([describe(topic), readers(topic)]),
+    () =>
+      Promise.all([describe(topic), readers(topic), dryRun("DELETE", path`admin/topics/${topic}`)]),
     ([{ partitions, kept_after_deletion_ms: keptMs }, groups]) => {
       const records = partitions.reduce(
         (sum, one) => sum + (one.end_offset ?? NaN) - (one.start_offset ?? NaN),

@@ -2,18 +2,16 @@
 
 import { reload } from "./address.js";
 import { ask, path } from "./api.js";
-import { charts } from "./charts.js";
-import { configuration } from "./config.js";
-import { diffTab } from "./diff.js";
 import {
   ROWS_MAX,
   button,
+  checked,
   choice,
-  dialogue,
   field,
   filter,
   h,
   keepFresh,
+  later,
   leftOut,
   matches,
   p,
@@ -22,12 +20,8 @@ import {
   title,
   update,
 } from "./dom.js";
-import { count, duration, size, time } from "./format.js";
-import { groupList } from "./groups.js";
-import { historyTab } from "./history.js";
-import { messages } from "./messages.js";
+import { count, counted, duration, size, time } from "./format.js";
 import { action, ifAllowed, may } from "./rights.js";
-import { stateTab } from "./state.js";
 import { addPartitions, empty, remove } from "./topic_changes.js";
 
 /**
@@ -88,10 +82,13 @@ function deletedTopics(left) {
   /** @typedef {{name: string, id: string, partitions: number, deleted_ms: number, kept_until_ms: number}} Deleted */
   /** @param {Deleted} one */
   const undelete = ({ name, id }) =>
-    dialogue(
+    checked(
       `Undelete ${name}`,
-      [p("The topic comes back with its records, its settings and the offsets of its groups.")],
-      ["Undelete", () => ask("POST", path`admin/topics/${name}/undelete`, { id }).then(reload)],
+      () => ["POST", path`admin/topics/${name}/undelete`, { id }],
+      () => [
+        p("The topic comes back with its records, its settings and the offsets of its groups."),
+      ],
+      ["Undelete", reload],
     );
   const problem = keepFresh(left, async () => {
     /** @type {Deleted[]} */
@@ -124,23 +121,34 @@ function create() {
     field("Replicas", replicas),
     field("Cleanup", policy),
   ];
-  const act = async () => {
-    const made = await ask("POST", "admin/topics", {
-      name: name.value.trim(),
-      partitions: partitions.valueAsNumber || null,
-      replication_factor: replicas.valueAsNumber || null,
-      config: { "cleanup.policy": policy.value || null },
-    });
-    if (made.note) dialogue("Created", [h("p", {}, topicLink(made.name), `: ${made.note}.`)]);
-    else location.hash = path`#/topics/${made.name}`;
-  };
-  dialogue("New topic", fields, ["Create", act]);
+  const body = () => ({
+    name: name.value.trim(),
+    partitions: partitions.valueAsNumber || null,
+    replication_factor: replicas.valueAsNumber || null,
+    config: { "cleanup.policy": policy.value || null },
+  });
+  checked(
+    "New topic",
+    () => ["POST", "admin/topics", body()],
+    (plan) => [
+      p(
+        `The topic gets ${counted(plan.partitions, "partition")} with ${counted(plan.replication_factor, "replica")} each.`,
+      ),
+      plan.note && h("p", "warning", `${plan.note}.`),
+    ],
+    ["Create", (made) => (location.hash = path`#/topics/${made.name}`)],
+    fields,
+  );
 }
 
 /** @type {import("./main.js").Page} */
 export function topicPage(left, topic, tab) {
-  /** @param {import("./main.js").Page} page */
-  const reading = (page) => () => ifAllowed(["READ", "topic"], () => page(left, topic));
+  /**
+   * Returns a tab that needs a right on the topic. Its code is loaded when it is opened.
+   * @type {(operation: string, load: () => Promise<import("./main.js").Page>) => () => Node[]}
+   */
+  const needing = (operation, load) => () =>
+    ifAllowed([operation, "topic"], () => later(left, load(), (page) => page(left, topic)));
   const head = title(
     topic,
     action("Add partitions", ["ALTER", "topic"], () => addPartitions(topic)),
@@ -153,19 +161,38 @@ export function topicPage(left, topic, tab) {
       path`#/topics/${topic}/`,
       tab ?? (may(["READ", "topic"]) ? "messages" : "partitions"),
       [
-        ["messages", "Messages", reading(messages)],
-        ["state", "State", reading(stateTab)],
-        ["diff", "Changes", reading(diffTab)],
-        ["history", "Key history", reading(historyTab)],
-        ["consumers", "Consumers", () => groupList(left, topic)],
-        ["charts", "Charts", () => [charts(left, "topic", topic)]],
-        ["partitions", "Partitions", () => partitions(left, topic)],
+        [
+          "messages",
+          "Messages",
+          needing("READ", async () => (await import("./messages.js")).messages),
+        ],
+        ["state", "State", needing("READ", async () => (await import("./state.js")).stateTab)],
+        ["diff", "Changes", needing("READ", async () => (await import("./diff.js")).diffTab)],
+        [
+          "history",
+          "Key history",
+          needing("READ", async () => (await import("./history.js")).historyTab),
+        ],
+        [
+          "consumers",
+          "Consumers",
+          needing("DESCRIBE", async () => (await import("./groups.js")).groupList),
+        ],
+        [
+          "charts",
+          "Charts",
+          () => later(left, import("./charts.js"), (it) => [it.charts(left, "topic", topic)]),
+        ],
+        ["table", "Table", needing("READ", async () => (await import("./tables.js")).tableTab)],
+        ["partitions", "Partitions", needing("DESCRIBE", async () => partitions)],
         [
           "config",
           "Configuration",
           () =>
             ifAllowed(["DESCRIBE_CONFIGS", "topic"], () =>
-              configuration(path`admin/topics/${topic}/config`, true),
+              later(left, import("./config.js"), (it) =>
+                it.configuration(path`admin/topics/${topic}/config`, ["topic", topic]),
+              ),
             ),
         ],
       ],

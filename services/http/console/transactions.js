@@ -2,7 +2,7 @@
 
 import { reload } from "./address.js";
 import { ask, path } from "./api.js";
-import { button, dialogue, h, keepFresh, p, table, title, update } from "./dom.js";
+import { button, checked, h, keepFresh, p, table, title, update } from "./dom.js";
 import { count, duration, time } from "./format.js";
 
 /**
@@ -13,14 +13,11 @@ import { count, duration, time } from "./format.js";
 /** @param {Transaction} one */
 function abort({ transactional_id: id, partitions, started_ms }) {
   const text = `Consumers with read_committed will never see what its open transaction wrote to ${partitions.join(", ")}. Its producer is fenced, and must be restarted.`;
-  dialogue(
+  checked(
     `Abort the transaction of ${id}`,
-    [p(text)],
-    [
-      "Abort",
-      () => ask("DELETE", path`admin/transactions/${id}?started_ms=${started_ms}`).then(reload),
-      "danger",
-    ],
+    () => ["DELETE", path`admin/transactions/${id}?started_ms=${started_ms}`],
+    () => [p(text)],
+    ["Abort", reload],
   );
 }
 

@@ -8,14 +8,18 @@ import { fieldsOf, plain } from "./json.js";
  * @typedef {string | {base64: string} | null} Bytes
  * @typedef {number | string} SchemaId
  * @typedef {{key: Bytes, key_bytes?: Bytes, key_schema_id?: SchemaId}} Keyed
- * @typedef {Keyed & {partition: number, offset: number, timestamp: number, value: Bytes,
- *   headers: {key: Bytes, value: Bytes}[], value_schema_id?: SchemaId, since?: number}} Message
+ * @typedef {{fields?: {field: string, before: string | null, after: string | null}[],
+ *   more_fields?: number}} Fields
+ * @typedef {Keyed & Fields & {partition: number, offset: number, timestamp: number, value: Bytes,
+ *   headers: {key: Bytes, value: Bytes}[], value_schema_id?: SchemaId, since?: number,
+ *   value_message?: string}} Message
  */
 
 /** Decoded records are requested as text, because numbers may exceed JavaScript's precision. */
 export const DECODED = { decode: "text" };
 export const PREFIX_NOTE = "A prefix is compared with the stored bytes, not with a decoded key.";
 const LETTERS_IN_A_CELL = 200;
+const LETTERS_BEFORE_A_CHANGE = 30;
 const FIELD_COLUMNS_MAX = 12;
 const CHANGED_FIELDS_MAX = 30;
 
@@ -114,12 +118,28 @@ export function fieldColumns(rows, hasSchema) {
 }
 
 /**
- * Shows how a value has changed: field by field if both sides have fields.
- * @type {(before: Bytes, after: Bytes) => HTMLElement}
+ * Drops the common start of two long texts, so that a cell has room for their difference.
+ * @type {(old: Bytes, next: Bytes) => Bytes[]}
  */
-export function change(before, after) {
-  /** @type {(name: string, old: Bytes, next: Bytes) => HTMLElement} */
-  const line = (name, old, next) =>
+function fromDifference(old, next) {
+  const [a, b] = [old, next].map((one) => (one instanceof Object ? one.base64 : (one ?? "")));
+  let same = 0;
+  while (same < a.length && a[same] === b[same]) same++;
+  if (same < LETTERS_IN_A_CELL / 2) return [old, next];
+  /** @param {string} text */
+  const rest = (text) => `…${text.slice(same - LETTERS_BEFORE_A_CHANGE)}`;
+  return [old, next].map((one) =>
+    one instanceof Object ? { base64: rest(one.base64) } : rest(one ?? ""),
+  );
+}
+
+/**
+ * Shows how a value has changed: field by field if the broker has found fields that differ.
+ * @type {(before: Bytes, after: Bytes, found?: Fields) => HTMLElement}
+ */
+export function change(before, after, { fields = [], more_fields = 0 } = {}) {
+  /** @type {(name: string, sides: Bytes[]) => HTMLElement} */
+  const line = (name, [old, next]) =>
     h(
       "div",
       {},
@@ -130,20 +150,15 @@ export function change(before, after) {
       next !== null && h("ins", {}, brief(next, "")),
     );
   if (JSON.stringify(before) === JSON.stringify(after)) return h("em", "faint", "the same value");
-  const [old, next] = [fieldsOf(before), fieldsOf(after)];
-  if (!old || !next) return line("", before, after);
-  const names = [...new Set([...old.keys(), ...next.keys()])].filter(
-    (name) => old.get(name) !== next.get(name),
-  );
-  if (names.length === 0) return h("em", "faint", "the same fields, written differently");
-  const lines = names
+  if (fields.length === 0) return line("", fromDifference(before, after));
+  const lines = fields
     .slice(0, CHANGED_FIELDS_MAX)
-    .map((name) => line(name, old.get(name) ?? null, next.get(name) ?? null));
-  const more = names.length - lines.length;
+    .map((one) => line(one.field, fromDifference(one.before, one.after)));
+  const more = fields.length + more_fields - lines.length;
   return h("div", {}, ...lines, more > 0 && h("em", "faint", `and ${more} more fields`));
 }
 
-/** @typedef {Keyed & {change: "added" | "changed" | "removed", before: Bytes, after: Bytes}} Change */
+/** @typedef {Keyed & Fields & {change: "added" | "changed" | "removed", before: Bytes, after: Bytes}} Change */
 
 const COLOURS = { added: "good", changed: "warning", removed: "bad" };
 
@@ -155,7 +170,7 @@ export const CHANGE_COLUMNS = [
     (one) =>
       JSON.stringify(one.before) === JSON.stringify(one.after)
         ? h("em", "faint", "only the headers or the encoding differ")
-        : change(one.before, one.after),
+        : change(one.before, one.after, one),
     "text",
   ],
 ];

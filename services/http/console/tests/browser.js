@@ -8,7 +8,7 @@ import { MARKUP, apiOf, newUser } from "./user.js";
 /** 12:00 in the browser's zone. */
 const NOON = Date.parse("2026-01-15T11:00:00Z");
 
-const { page, sees, press, follow, field, column, closed } = await newUser(SITE);
+const { page, sees, press, apply, follow, field, column, closed } = await newUser(SITE);
 const api = apiOf(SITE);
 const values = () => column("Value");
 after(() => browser.close());
@@ -27,11 +27,11 @@ test("a topic is created after a name that is refused", async () => {
   await follow("Topics");
   await press("New topic");
   await field("Name").fill("my orders");
-  await press("Create");
+  await press("Preview");
   await sees("use up to 249 letters");
   await field("Name").fill("orders");
   await field("Partitions").fill("2");
-  await press("Create");
+  await apply("Create");
   await sees("No records.");
 });
 
@@ -41,7 +41,7 @@ test("what is produced is shown as text, with all digits", async () => {
   await field("Value").fill('{"id":12345678901234567890123,"note":"a, \\"b\\""}');
   await field("Headers").fill(`by=${MARKUP}`);
   await field("Partition").fill("1");
-  await press("Send");
+  await apply("Send");
   await sees("Stored in partition 1 at offset 0.");
   await press("0");
   const json = '{\n  "id": 12345678901234567890123,\n  "note": "a, \\"b\\""\n}';
@@ -103,10 +103,10 @@ test("a key is explained, and changed", async () => {
     .getByText("Edit")
     .click();
   await field("Value").fill("soon");
-  await press("Save");
+  await press("Preview");
   await sees("is not a duration");
   await field("Value").fill("2h");
-  await press("Save");
+  await apply("Save");
   await sees("7200000");
 });
 
@@ -211,7 +211,7 @@ test("a state is shown at a cut, page by page, with the history of a key", async
   await page.goBack();
   await sees("Keys: 1. Cut: 0:121.");
 
-  await field("At, local time").fill("2020-01-01T12:00");
+  await field("At").fill("2020-01-01T12:00");
   await press("Show");
   await sees("the oldest cut is");
   assert.deepEqual(await values(), []);
@@ -264,10 +264,7 @@ test("a key with a schema is found by its text, and a copy does not change its m
   await sees("1 record in the log");
   await press("0:0");
   await press("Edit a copy");
-  await field("Value message type").waitFor();
-  await press("Send");
-  await field("Value message type").fill("Cancelled");
-  await press("Send");
+  await apply("Send");
   await sees("2 records in the log");
   const { records } = await api("GET", "/api/v1/topics/events/records");
   assert.deepEqual(
@@ -278,7 +275,7 @@ test("a key with a schema is found by its text, and a copy does not change its m
 
 test("the routes are explained", async () => {
   await page.goto(`${SITE}/docs`);
-  await page.getByText("POST /produce/{topic}").click();
+  await page.getByText("POST /produce/{topic}", { exact: true }).click();
   await sees("Idempotency-Key");
   await sees("offsets[].error.kafka_code");
 });

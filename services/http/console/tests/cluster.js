@@ -1,5 +1,5 @@
-// Starts a cluster with logins, ACLs and an archive for the tests. OTTLA is the binary, and PORTS
-// has three free ports for each broker.
+// Starts a cluster with logins, ACLs, an archive and tables. OTTLA is the binary, and PORTS has
+// three free ports for each broker.
 
 import { execFileSync, spawn } from "node:child_process";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
@@ -39,6 +39,7 @@ ottla.deleted.topics.retention.ms=3600000
 ottla.disk.warning.free.bytes=0
 ottla.archive.url=${folder}/archive
 ottla.archive.interval.ms=2000
+ottla.table.url=${folder}/tables
 ottla.log.level=error
 `;
 

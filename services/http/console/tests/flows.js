@@ -14,7 +14,7 @@ import { MARKUP, apiOf, newUser } from "./user.js";
 after(() => browser.close().then(stop));
 const api = apiOf(SITE, "admin:admin-secret");
 const [admin, clerk] = [await newUser(SITE), await newUser(SITE)];
-const { page, sees, press, follow, field, column, closed } = admin;
+const { page, sees, press, apply, follow, field, column, closed } = admin;
 const isCluster = brokers.length > 1;
 
 /** @type {(hash: string, user?: typeof admin) => Promise<unknown>} */
@@ -85,7 +85,7 @@ test("a user gets a password, ACLs and a quota, and the check names the rule", a
   await press("New user");
   await field("Name").fill("clerk");
   await field("Password").fill("clerk-secret");
-  await press("Save");
+  await apply("Save");
   await sees("SCRAM-SHA-256, SCRAM-SHA-512");
   await follow("ACLs");
   for (const [resource, name] of [
@@ -98,7 +98,7 @@ test("a user gets a password, ACLs and a quota, and the check names the rule", a
     await field("Principal").fill("clerk");
     await field("Resource").selectOption(resource);
     await field("Name").fill(name);
-    await press("Create");
+    await apply("Create");
     await page.getByRole("cell", { name }).waitFor();
   }
   await page.getByRole("row", { name: /spare/ }).getByText("Delete").press("Enter");
@@ -119,7 +119,7 @@ test("a user gets a password, ACLs and a quota, and the check names the rule", a
   await press("New quota");
   await field("User").fill("clerk");
   await field("Limit on each broker").fill("1000000");
-  await press("Save");
+  await apply("Save");
   await sees("1,000,000");
   assert.match(ottla("quota list"), /clerk .*producer_byte_rate +1000000/);
   await press("Delete");
@@ -132,14 +132,14 @@ test("a schema is registered, checked, compared and given a level", async () => 
   await press("New schema");
   await field("Subject").fill("orders-value");
   await field("Schema").fill(avro(FIELDS));
-  await press("Register");
+  await apply("Register");
   await closed();
   await press("New version");
   await field("Schema").fill(avro([...FIELDS, { name: "note", type: "string" }]));
-  await press("Check compatibility");
+  await press("Preview");
   await sees("Not compatible.");
   await field("Schema").fill(avro([...FIELDS, { name: "note", type: "string", default: "" }]));
-  await press("Check compatibility");
+  await press("Preview");
   await sees(/^Compatible\.$/);
   await press("Register");
   await closed();
@@ -159,16 +159,16 @@ test("a record is encoded with the topic's schema, and raw bytes are a choice th
   await field("Value encoding").waitFor();
   await field("Key").fill("=1+1");
   await field("Value").fill('{"item": "Tea", "cents": "many"}');
-  await press("Send");
+  await press("Preview");
   await sees(/does not fit schema .* at \/cents/);
   await field("Value").fill('{"item": "Tea", "cents": 9007199254740993}');
-  await press("Send");
+  await apply("Send");
   await sees('{"item":"Tea","cents":9007199254740993,"note":""}');
   await press("Produce");
   await field("Value").fill('{"item": "raw", "cents": 1}');
   await field("Value encoding").selectOption("Raw bytes, without the schema");
   await sees("will fail on this record");
-  await press("Send");
+  await apply("Send");
   await sees("not decoded");
 });
 
@@ -190,10 +190,11 @@ test("records are filtered by field, sent again and downloaded with all digits",
     const [file] = await Promise.all([page.waitForEvent("download"), press(name)]);
     return readFile(await file.path(), "utf8");
   };
-  assert.match(await saved("Download CSV"), /,'=1\+1,.*,Tea,9007199254740993,""\n/);
+  assert.match(await saved("Download CSV"), /,'=1\+1,.*,Tea,9007199254740993,"",/);
   const json = await saved("Download JSON");
   assert.match(json, /"value":\{"item":"Tea","cents":9007199254740993,/);
-  assert.equal(JSON.parse(json).length, 2);
+  const offsets = (/** @type {any[]} */ all) => all.map((one) => one.offset);
+  assert.deepEqual(offsets(JSON.parse(json)), offsets(records));
 });
 
 test("a long scan can be cancelled", async () => {
@@ -226,7 +227,10 @@ test("a past state is picked on the timeline, and its changes are shown by field
   await sees("4 written");
   await sees("Keys: 3.");
   assert.deepEqual((await column("limit")).filter(Boolean), ["0"]);
-  await field("At on the timeline").press("Home");
+  await field("At").press("ArrowDown");
+  await sees("Changes since");
+  await field("At").fill(new Date(good).toISOString());
+  await press("Show");
   await sees("Changes since");
   assert.deepEqual((await column("limit")).filter(Boolean).sort(), ["1", "5"]);
   await page.getByRole("img", { name: "Write activity" }).click({ position: { x: 20, y: 20 } });
@@ -235,7 +239,7 @@ test("a past state is picked on the timeline, and its changes are shown by field
   );
   await follow("Changes since");
   await sees("1 added, 2 changed, 1 removed.");
-  assert.ok((await column("Fields")).includes("limit: 5 → 0"));
+  assert.ok((await column("Fields")).includes(".limit: 5 → 0"));
   await field("Choose ann").press("Space");
   link = page.url().split("#/")[1];
   assert.equal(await page.locator("main img").count(), 0);
@@ -272,10 +276,16 @@ test("a user with few rights lands on their topics, opens a link, and is told wh
     await clerk.sees(`User:clerk lacks ${lacks}`);
   }
   assert.ok(await clerk.field("Choose ann").isChecked());
+  await open("topics/salaries", clerk);
+  await clerk.sees("User:clerk lacks DESCRIBE on topic salaries");
+  await assert.rejects(
+    apiOf(SITE, "clerk:clerk-secret")("GET", "/admin/topics/salaries"),
+    /User:clerk needs DESCRIBE on topic/,
+  );
   await open("topics", clerk);
   await clerk.press("New topic");
   await clerk.field("Name").fill("mine");
-  await clerk.press("Create");
+  await clerk.press("Preview");
   await clerk.sees(/CREATE/);
 });
 
@@ -303,7 +313,36 @@ test("chosen keys and then all keys are reverted, except one that was written af
   );
   await open("topics/accounts/history?key=tann");
   await sees("3 records");
-  assert.deepEqual((await column("Change")).slice(0, 2), ["limit: 0 → 5", "limit: 5 → 0"]);
+  assert.deepEqual((await column("Change")).slice(0, 2), [".limit: 0 → 5", ".limit: 5 → 0"]);
+});
+
+test("blame finds a faulty job, and an undo keeps what others have written since", async () => {
+  const from = (await api("GET", "/state/accounts/window")).to;
+  await write({ dan: '{"limit":5,"spent":0}', eve: '{"limit":5,"spent":0}' });
+  for (const key of ["dan", "eve"])
+    ottla(`produce accounts -H source=job -k ${key} {"limit":0,"spent":0}`);
+  await open("topics/accounts/history?key=tdan");
+  await press("Blame");
+  const blamed = page.getByRole("dialog").getByRole("row").filter({ hasText: "source=job" });
+  assert.match(await blamed.innerText(), /^\.limit\s+0\s/);
+  await open(`topics/accounts/diff?from=${from}`);
+  await press("Undo writes");
+  await field("Header").fill("source=job");
+  await press("Preview");
+  await sees("2 keys will be corrected");
+  await write({ eve: '{"limit":7,"spent":0}' });
+  await press("Undo");
+  await sees("other changes than its plan");
+  await press("Preview");
+  await sees("left alone: 1 field");
+  await write({ dan: '{"limit":0,"spent":9}' });
+  await press("Undo");
+  await sees("1 key corrected");
+  await press("Close");
+  assert.deepEqual(
+    [await valueOf("dan"), await valueOf("eve")],
+    ['{"limit":5,"spent":9}', '{"limit":7,"spent":0}'],
+  );
 });
 
 test("an open transaction is aborted", async () => {
@@ -319,6 +358,16 @@ test("an open transaction is aborted", async () => {
     await follow("Transactions");
     await sees("salaries:");
     await assert.rejects(api("DELETE", "/admin/transactions/stuck?started_ms=1"), /begun another/);
+    await api("POST", "/produce/salaries", {
+      messages: [0, 1, 2].map((partition) => ({ partition, value: "later" })),
+    });
+    for (const from of ["", "start"]) {
+      await open(`topics/salaries?filter=later&from=${from}`);
+      await sees("2 of 3 records match");
+      await sees("An open transaction holds back up to 2 later records.");
+      assert.equal(await page.getByText("up to the end").count(), 0);
+    }
+    await follow("Transactions");
     await press("Abort");
     await sees("Its producer is fenced");
     await press("Abort");
@@ -342,11 +391,49 @@ test("charts and backups show what was written", async () => {
   await sees("There are no links");
 });
 
+test("a table is turned on, and shows its columns and rows", async () => {
+  await open("topics/orders/table");
+  await sees("set ottla.table to state or log");
+  await page
+    .getByRole("row", { name: /^ottla\.table Keep/ })
+    .getByText("Edit")
+    .press("Enter");
+  await field("Value").fill("log");
+  await apply("Save");
+  await page.getByRole("row", { name: "cents long" }).waitFor();
+  await follow("Tables");
+  await sees(/^log$/);
+  assert.deepEqual(await Promise.all(["Topic", "Rows", "Errors"].map(column)), [
+    ["orders"],
+    ["2"],
+    ["1"],
+  ]);
+  await assert.rejects(
+    apiOf(SITE, "clerk:clerk-secret")("GET", "/admin/topics/salaries/table"),
+    /lacks READ/,
+  );
+});
+
+test("a user who may only write gets a plan without the key's record", async () => {
+  const acl = { principal: "clerk", operation: "WRITE", resource: "TOPIC", name: "salaries" };
+  const ask = () =>
+    apiOf(SITE, "clerk:clerk-secret")("POST", "/produce/salaries/plan", { key: "ann", value: {} });
+  await api("POST", "/produce/salaries", { key: "ann", value: { cents: 1 } });
+  await assert.rejects(ask, /lacks WRITE/);
+  await api("POST", "/admin/acls", acl);
+  const { last, fields, warnings } = await ask();
+  assert.deepEqual([last, fields], [null, []]);
+  assert.match(warnings[0], /may be in another partition: User:clerk lacks READ/);
+  await api("DELETE", "/admin/acls", acl);
+});
+
 test("every page fits a phone", async () => {
-  const tabs = ["consumers", "charts", "partitions", "config"].map((tab) => `topics/orders/${tab}`);
+  const tabs = ["consumers", "charts", "table", "partitions", "config"].map(
+    (tab) => `topics/orders/${tab}`,
+  );
   const past = ["topics/accounts/state", link, "topics/accounts/history?key=tann"];
   const others =
-    "topics topics/orders groups groups/billing schemas schemas/orders-value/2?with=1 transactions brokers clients security security/acls security/quotas copies login";
+    "topics topics/orders groups groups/billing tables schemas schemas/orders-value/2?with=1 transactions brokers clients security security/acls security/quotas copies login";
   for (const [at, hash] of ["", ...tabs, ...past, ...others.split(" ")].entries()) {
     await page.setViewportSize({ width: 360, height: 740 });
     await open(hash);
@@ -392,6 +479,8 @@ test("a topic grows, is deleted and undeleted, and is emptied up to its preview"
   const described = async () => (await api("GET", "/api/v1/topics/orders/records")).records.length;
   await open("topics/orders/partitions");
   await press("Add partitions");
+  await field("New number of partitions").fill("4");
+  await press("Preview");
   await sees("The topic has 3 partitions");
   await press("Add");
   await page.getByRole("row", { name: /^3 / }).waitFor();

@@ -20,15 +20,18 @@ export async function newUser(site) {
   /** Only a dialog can be used while one is open. */
   const active = async () =>
     (await page.getByRole("dialog").count()) ? page.getByRole("dialog").last() : page;
+  /** Presses a button with the keyboard, once it is enabled. */
+  async function press(/** @type {string} */ name) {
+    const button = (await active()).getByRole("button", { name, exact: true, disabled: false });
+    await button.first().press("Enter");
+  }
   return {
     page,
     /** @param {string | RegExp} text */
     sees: (text) => page.getByText(text).filter({ visible: true }).first().waitFor(),
-    /** Presses a button with the keyboard, once it is enabled. */
-    async press(/** @type {string} */ name) {
-      const button = (await active()).getByRole("button", { name, exact: true, disabled: false });
-      await button.first().press("Enter");
-    },
+    press,
+    /** @param {string} verb the button that confirms the preview of a form */
+    apply: (verb) => press("Preview").then(() => press(verb)),
     /** @param {string} name */
     follow: (name) => page.getByRole("link", { name, exact: true }).first().press("Enter"),
     /** @param {string} name */
