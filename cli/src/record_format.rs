@@ -4,7 +4,7 @@
 //! headers, `%d` timestamp, `%K` and `%V` lengths in bytes, `%D` the delivery count (-1 outside a
 //! share group), `%%` a percent sign. `%k{hex}`, `%v{hex}`, `%v{base64}` and `%v{json}` select an
 //! encoding. `\n`, `\t`, `\r`, `\0` and `\\` are as in C. When parsing, a field ends at the first
-//! occurrence of the literal text that follows it.
+//! occurrence of the literal text that follows it, outside the JSON of a `{json}` field.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -12,6 +12,7 @@ use memchr::memmem;
 use ottla_client::record::decoded::Shown;
 use ottla_client::record::{Record, Text, put_json};
 use ottla_client::values::show_time;
+use serde::de::IgnoredAny;
 
 use crate::fault::{Fault, Outcome};
 
@@ -149,7 +150,11 @@ impl RecordFormat {
                     };
                     let end = match until {
                         b"" => rest.len(),
-                        until => memmem::find(rest, until).ok_or_else(|| mismatch(until, rest))?,
+                        until => {
+                            let from = json_end(*field, *form, rest);
+                            let found = memmem::find(&rest[from..], until);
+                            from + found.ok_or_else(|| mismatch(until, rest))?
+                        }
                     };
                     let (bytes, after) = rest.split_at(end);
                     read_field(*field, *form, bytes, &mut record)?;
@@ -256,7 +261,7 @@ fn write_bytes(form: Form, shown: Shown<'_>, into: &mut Vec<u8>) {
 fn read_field(field: Field, form: Form, bytes: &[u8], record: &mut Record) -> Result<(), String> {
     let text = || String::from_utf8_lossy(bytes);
     let wrong = |what: &str| format!("\"{}\" is not {what}", excerpt(bytes));
-    let payload = || match form {
+    let payload = |bytes: &[u8]| match form {
         Form::Raw => Ok(Some(bytes.to_vec())),
         Form::Json => Ok(from_json(bytes)),
         Form::Hex => decode_hex(bytes)
@@ -274,24 +279,54 @@ fn read_field(field: Field, form: Form, bytes: &[u8], record: &mut Record) -> Re
             let number = text().parse().ok().filter(|number| *number >= -1);
             record.timestamp_ms = number.ok_or_else(|| wrong("a timestamp in ms"))?;
         }
-        Field::Key => record.key = payload()?,
-        Field::Value => record.value = payload()?,
-        Field::Headers => record.headers = parse_headers(&text()),
+        Field::Key => record.key = payload(bytes)?,
+        Field::Value => record.value = payload(bytes)?,
+        Field::Headers => {
+            let mut rest = bytes;
+            while !rest.is_empty() {
+                let (name, value, after) = first_header(form, rest);
+                if !name.is_empty() || value.is_some() {
+                    record
+                        .headers
+                        .push((name.into(), value.map_or(Ok(None), payload)?));
+                }
+                rest = after;
+            }
+        }
         // `for_reading` has already rejected these fields.
         Field::Offset | Field::KeySize | Field::ValueSize | Field::DeliveryCount => {}
     }
     Ok(())
 }
 
-/// Parses headers such as `a=1,b=2`. A header without `=` has a null value.
-fn parse_headers(text: &str) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
-    text.split(',')
-        .filter(|pair| !pair.is_empty())
-        .map(|pair| match pair.split_once('=') {
-            Some((key, value)) => (key.into(), Some(value.into())),
-            None => (pair.into(), None),
-        })
-        .collect()
+/// Splits headers such as `a=1,b=2` into the first name, its value and the rest. A header without
+/// `=` has a null value.
+fn first_header(form: Form, text: &[u8]) -> (&[u8], Option<&[u8]>, &[u8]) {
+    let (name, rest) = text.split_at(memchr::memchr2(b'=', b',', text).unwrap_or(text.len()));
+    let Some(rest) = rest.strip_prefix(b"=") else {
+        return (name, None, rest.get(1..).unwrap_or_default());
+    };
+    let from = json_end(Field::Value, form, rest);
+    let end = memchr::memchr(b',', &rest[from..]).map_or(rest.len(), |at| from + at);
+    (
+        name,
+        Some(&rest[..end]),
+        rest.get(end + 1..).unwrap_or_default(),
+    )
+}
+
+/// Returns the length of the JSON string, object or array with which a `{json}` key or value
+/// begins, or 0.
+fn json_end(field: Field, form: Form, text: &[u8]) -> usize {
+    let is_json = form == Form::Json && matches!(field, Field::Key | Field::Value);
+    if !is_json || !matches!(text.first(), Some(b'"' | b'{' | b'[')) {
+        return 0;
+    }
+    let mut values = serde_json::Deserializer::from_slice(text).into_iter::<IgnoredAny>();
+    match values.next() {
+        Some(Ok(_)) => values.byte_offset(),
+        _ => 0,
+    }
 }
 
 fn decode_hex(bytes: &[u8]) -> Option<Vec<u8>> {

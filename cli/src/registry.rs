@@ -5,6 +5,7 @@ pub(crate) mod archived;
 pub(crate) mod decoding;
 pub(crate) mod encoding;
 pub(crate) mod named;
+pub(crate) mod subjects;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use serde_json::Value;
 use crate::access::Properties;
 use crate::arguments::{ClientArgs, client_options};
 use crate::fault::{Exit, Fault, Outcome};
-use crate::http::{Address, HttpClient, basic, bearer};
+use crate::http::{Address, HttpClient, basic, bearer, path_segment};
 use named::{Named, Subject};
 
 /// The error ids that callers match on.
@@ -28,6 +29,7 @@ pub(crate) const ABSENT: &str = "E1902";
 const INVALID: &str = "E1903";
 pub(crate) const FORBIDDEN: &str = "E1906";
 const FOREIGN: &str = "E1910";
+const NO_ADDRESS: &str = "no broker reports an HTTP address to this user";
 const REFERENCES_MAX: usize = 1_000;
 const REFERENCED_BYTES_MAX: usize = 64 << 20;
 
@@ -48,7 +50,7 @@ impl Registry {
             return below(Address::named(first)?);
         }
         let mut cluster = Cluster::connect(client_options(&properties, client.timeout)?)?;
-        let no_address = || not_reached("no broker reports an HTTP address to this user");
+        let no_address = || not_reached(NO_ADDRESS);
         let registry =
             below(Address::of_cluster(&mut cluster, &properties)?.ok_or_else(no_address)?)?;
         // With port mapping, the port that a broker reports may lead to another cluster, so compare
@@ -155,6 +157,18 @@ impl Registry {
             SchemaId::Number(_) => format!("/schemas/ids/{id}"),
             SchemaId::Guid(_) => format!("/schemas/guids/{id}"),
         })
+    }
+
+    /// Fetches a schema from the context in which `subject` has this id.
+    fn schema_in_context(&self, id: SchemaId, subject: &str) -> Outcome<Schema> {
+        let content = match id {
+            SchemaId::Number(_) => self.get(&format!(
+                "/schemas/ids/{id}?subject={}&referenceFormat=qualified",
+                path_segment(subject)
+            )),
+            SchemaId::Guid(_) => self.by_id(id),
+        };
+        self.parsed(&content?, "")
     }
 
     pub(crate) fn version(&self, subject: &Subject) -> Outcome<Registered> {

@@ -18,8 +18,6 @@ fn records_are_exported_and_put_back_as_csv_and_as_json() {
             ottla produce t --input $form <file; all json | diff before -
         done
         sed 's/,\(headers\|\[\]\|"\[.*\]"\)$/&,note/' table >noted
-        (ottla produce t --input csv <noted 2>&1 || :) |
-            grep 'unknown record field "note"' >/dev/null
         create u -p 2; ottla produce u --input csv --value-column value <noted
         values() { ottla consume $1 -e -f '%k{hex} %v{hex}\n' | sort; }
         diff <(values t) <(values u)
@@ -67,8 +65,13 @@ Roe "R" Jane={"name":"Roe \"R\" Jane","amount":7}"#;
             "-i csv",
             "retention",
         ),
-        (7, r"a,b\n1,2\n1,2,3", "-i csv", "line 3 was not produced"),
-        (7, r#"a,b\n1,2\n"3,4\n5,6"#, "-i csv", "from line 3 on"),
+        (
+            7,
+            r"a,b\n1,2\n1,2,3",
+            "-i csv --stream",
+            "line 3 was not produced",
+        ),
+        (2, r#"a,b\n1,2\n"3,4\n5,6"#, "-i csv", "from line 3 on"),
         (1, r"a\ngr\xfcn", "-i csv", "not UTF-8"),
         (2, r"a\n1", "-i csv --key-column b", "no column \"b\""),
         (1, r#"{"key":"a"}"#, "-i json", "field \"value\" is missing"),

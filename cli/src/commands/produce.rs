@@ -3,16 +3,23 @@
 //! A separate thread reads the input, so that a batch is sent after a short linger even if the next
 //! line has not arrived. The producer is idempotent if the cluster supports it: a retry after a
 //! lost response does not duplicate records. A line that cannot be produced is reported and does
-//! not block other lines.
+//! not block other lines, except in an import.
 
+mod csv_columns;
+mod csv_input;
+pub(super) mod dumps;
+mod import;
 pub(super) mod input;
+mod json_input;
+mod limits;
 pub(super) mod sender;
+mod spool;
 mod structured;
 pub(super) mod tally;
+mod warnings;
 
 use ottla_registry::encoder::Encoder;
 use std::cell::Cell;
-use std::io::IsTerminal;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
@@ -28,8 +35,9 @@ use crate::record_format::RecordFormat;
 use crate::registry::encoding::{KeySchemaArgs, ValueSchemaArgs};
 use input::{Line, LineEndings};
 use sender::{Sender, SenderOptions};
-use structured::{InputArgs, Structured};
+use structured::{Form, InputArgs};
 use tally::Tally;
+use warnings::Warnings;
 
 /// How long to wait for more input before sending the pending batches.
 const LINGER: Duration = Duration::from_millis(5);
@@ -94,6 +102,9 @@ pub(crate) struct ProduceArgs {
     key_schema: KeySchemaArgs,
     #[command(flatten)]
     value_schema: ValueSchemaArgs,
+    /// Store unencoded keys and values as they are, without a warning, in a topic with a schema
+    #[arg(long)]
+    no_encode: bool,
     /// Compression of the batches
     #[arg(short = 'z', long, value_enum, default_value = "none")]
     compression: Codec,
@@ -119,7 +130,9 @@ pub(crate) fn run(args: &ProduceArgs, client: &ClientArgs) -> Outcome {
         return Err(Fault::usage("a transaction needs --acks all"));
     }
     let cluster = client.connect()?;
-    let unit = if args.values.is_empty() {
+    let unit = if matches!(args.input.input, Some(Form::Sqlite | Form::Parquet)) {
+        "row"
+    } else if args.values.is_empty() {
         "line"
     } else {
         "value"
@@ -136,11 +149,12 @@ pub(crate) fn run(args: &ProduceArgs, client: &ClientArgs) -> Outcome {
         let known = sender.check_partition(partition);
         known.map_err(|why| Fault::new("E1204", Exit::NotFound, why))?;
     }
-    let fed = if args.input.input.is_some() {
-        from_structured(&mut sender, &template, args)
+    let mut warnings = Warnings::new(args, client);
+    let fed = if let Some(form) = args.input.input {
+        import::run(&mut sender, template, form, args, client)
     } else if args.values.is_empty() {
         from_lines(&mut sender, LineEndings::Lf, |sender, line| {
-            take(&template, sender, line)
+            take(&template, &mut warnings, sender, line)
         })
     } else {
         let values = (1..).zip(&args.values);
@@ -148,7 +162,7 @@ pub(crate) fn run(args: &ProduceArgs, client: &ClientArgs) -> Outcome {
             number,
             content: Ok(value.clone().into_bytes()),
         });
-        lines.try_for_each(|line| take(&template, &mut sender, line))
+        lines.try_for_each(|line| take(&template, &mut warnings, &mut sender, line))
     };
     let sent = fed.and_then(|()| sender.flush());
     sender.tally.clear();
@@ -189,24 +203,6 @@ pub(super) fn as_partial_failure(mut fault: Fault, produced: u64) -> Fault {
     fault
 }
 
-fn from_structured(sender: &mut Sender, template: &RecordTemplate, args: &ProduceArgs) -> Outcome {
-    let is_encoded = template.encoders.each_ref().map(Option::is_some);
-    let mut input = Structured::new(&args.input, &args.topic, is_encoded);
-    input.oldest_ms = sender.oldest_kept_ms();
-    from_lines(sender, LineEndings::Kept, |sender, line| {
-        let read = input.read(line);
-        for (number, record) in read.or_else(|fault| sender.flush().and(Err(fault)))? {
-            match record.and_then(|record| template.completed(record)) {
-                Ok(record) => sender.add(number, record)?,
-                Err(why) => sender.tally.refuse(number, &why),
-            }
-        }
-        Ok(())
-    })?;
-    sender.flush()?;
-    input.finish()
-}
-
 /// Calls `take` for each line of standard input, and flushes pending records whenever the input
 /// pauses.
 pub(super) fn from_lines(
@@ -214,9 +210,6 @@ pub(super) fn from_lines(
     ends: LineEndings,
     mut take: impl FnMut(&mut Sender, Line) -> Outcome,
 ) -> Outcome {
-    if std::io::stdin().is_terminal() {
-        log_notice("enter one record per line; press Ctrl-D to finish");
-    }
     let chunks = input::lines_of_stdin(ends);
     loop {
         let chunk = match chunks.recv_timeout(LINGER) {
@@ -241,7 +234,13 @@ pub(super) fn from_lines(
     }
 }
 
-fn take(template: &RecordTemplate, sender: &mut Sender, line: Line) -> Outcome {
+fn take(
+    template: &RecordTemplate,
+    warnings: &mut Warnings<'_>,
+    sender: &mut Sender,
+    line: Line,
+) -> Outcome {
+    warnings.check_line(&line)?;
     let number = line.number;
     let is_blank = |content: &Vec<u8>| content.trim_ascii().is_empty();
     let blank = line.content.as_ref().is_ok_and(is_blank);
@@ -253,7 +252,10 @@ fn take(template: &RecordTemplate, sender: &mut Sender, line: Line) -> Outcome {
         );
     }
     match line.content.and_then(|content| template.record(&content)) {
-        Ok(record) => sender.add(number, record)?,
+        Ok(record) => {
+            warnings.check_record(&record);
+            sender.add(number, record)?;
+        }
         Err(_) if blank => sender.tally.skip_blank(number),
         Err(why) => sender.tally.refuse(number, &why),
     }

@@ -108,14 +108,7 @@ impl Remote {
             Some(registry) => registry,
             None => self.registry.insert(Registry::find(&self.client, timeout)?),
         };
-        let content = match id {
-            SchemaId::Number(_) => registry.get(&format!(
-                "/schemas/ids/{id}?subject={}&referenceFormat=qualified",
-                path_segment(subject)
-            )),
-            SchemaId::Guid(_) => registry.by_id(id),
-        };
-        registry.parsed(&content?, "")
+        registry.schema_in_context(id, subject)
     }
 
     fn report_failure(&mut self, id: SchemaId, fault: Fault) {

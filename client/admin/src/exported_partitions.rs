@@ -50,8 +50,8 @@ impl ExportedPartitions {
         if self.count == 0 {
             return Ok(true);
         }
-        let leaders = cluster.leaders(&BTreeSet::from([target.to_owned()]))?;
-        let count = leaders.len() as i32;
+        let topics = cluster.metadata(Some(&[target.to_owned()]), false)?.topics;
+        let count = topics.first().map_or(0, |it| it.partitions.len() as i32);
         if self.count >= count {
             return Ok(self.count == count);
         }
@@ -62,8 +62,9 @@ impl ExportedPartitions {
             return Ok(false);
         }
         // The records return to their own topic, unless that was created anew.
+        let leaders = cluster.leaders(&BTreeSet::from([target.to_owned()]))?;
         let ends = cluster.list_offsets_at(&leaders, &leaders.keys().cloned().collect(), LATEST)?;
-        Ok(ends.len() < leaders.len() || ends.values().any(|end| *end > 0))
+        Ok(ends.len() < count as usize || ends.values().any(|end| *end > 0))
     }
 
     fn are_hashed_for(&self, count: i32) -> bool {

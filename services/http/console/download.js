@@ -34,13 +34,18 @@ export function recordJson(one) {
 function cell(bytes) {
   if (bytes === null || bytes === undefined) return "";
   if (bytes instanceof Object) return `base64:${bytes.base64}`;
-  const isFormula = /^\s*[=+\-@]/.test(bytes) && !/^-\d+(\.\d+)?([eE][+-]?\d+)?$/.test(bytes);
+  const isNumber = /^-[\d.eE+-]+$/.test(bytes) && Number.isFinite(Number(bytes));
+  const isFormula = /^\p{White_Space}*[=+\-@]/u.test(bytes) && !isNumber;
   const text = isFormula || /^([\t\r']|base64:)/.test(bytes) ? `'${bytes}` : bytes;
   return text === "" || /[,;\t"\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
 }
 
 /** @param {Message[]} records */
-function csv(records) {
+export const json = (records) => `[\n${records.map(recordJson).join(",\n")}\n]\n`;
+
+/** @param {(Message & {value_message?: string})[]} records */
+export function csv(records) {
+  const isDecoded = records.some((one) => (one.key_schema_id ?? one.value_schema_id) !== undefined);
   const fields = records.map((one) => fieldsOf(one.value));
   const names = [...new Set(fields.flatMap((own) => [...(own?.keys() ?? [])]))].slice(
     0,
@@ -54,6 +59,7 @@ function csv(records) {
     "value",
     "headers",
     ...names.map((name) => `value.${name}`),
+    ...(isDecoded ? ["key_schema_id", "key_bytes", "value_schema_id", "value_message"] : []),
   ];
   const rows = records.map((one, at) => [
     ...[one.partition, one.offset, one.timestamp].map(String),
@@ -62,7 +68,9 @@ function csv(records) {
     JSON.stringify(one.headers),
     ...names
       .map((name) => fields[at]?.get(name) ?? "null")
-      .map((json) => (json === "null" ? null : plain(json))),
+      .map((text) => (text === "null" ? null : plain(text))),
+    ...(isDecoded ? [one.key_schema_id?.toString(), one.key_bytes] : []),
+    ...(isDecoded ? [one.value_schema_id?.toString(), one.value_message] : []),
   ]);
   // The byte order mark makes a spreadsheet read the file as UTF-8.
   return `\ufeff${[heads, ...rows].map((row) => `${row.map(cell).join(",")}\n`).join("")}`;
@@ -80,9 +88,7 @@ function save(name, text) {
  * @type {(name: string, records: Message[], url: string) => HTMLElement[]}
  */
 export const downloads = (name, records, url) => [
-  button("Download JSON", () =>
-    save(`${name}.json`, `[\n${records.map(recordJson).join(",\n")}\n]\n`),
-  ),
+  button("Download JSON", () => save(`${name}.json`, json(records))),
   button("Download CSV", () => save(`${name}.csv`, csv(records))),
   h("a", { href: url, download: `${name}.ndjson` }, "Download all, not only these"),
 ];

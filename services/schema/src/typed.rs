@@ -165,7 +165,9 @@ impl Reader {
             return Ok(Arc::clone(shape));
         }
         let empty = self.schema.value_prefix(message)?;
-        Ok(self.read(&empty, &mut Values::default())?.0)
+        let mut values = Values::default();
+        values.clear(empty.len());
+        Ok(self.read(&empty, &mut values)?.0)
     }
 
     /// Decodes the bytes that follow the schema id. Records of the same type return the same `Arc`.

@@ -32,13 +32,22 @@ const RECORD_OPTIONS: &[&str] = &[
     "value_column",
     "json_columns",
     "new_timestamps",
+    "header_line",
+    "keep_partitions",
+    "no_encode",
     "key_schema",
     "key_message",
     "value_schema",
     "value_message",
 ];
-const SWITCHES: &[&str] = &["normalize", "tombstone", "new_timestamps"];
-const NUMBERS: &[&str] = &["partition", "key_schema", "value_schema"];
+const SWITCHES: &[&str] = &[
+    "normalize",
+    "tombstone",
+    "new_timestamps",
+    "keep_partitions",
+    "no_encode",
+];
+const NUMBERS: &[&str] = &["partition", "header_line", "key_schema", "value_schema"];
 
 type Options = BTreeMap<String, Value>;
 
@@ -157,14 +166,6 @@ impl RecordsEntry {
     /// Chooses the topic's schemas, and the format that the file's extension implies.
     fn add_defaults(&mut self, schemas: &[SchemaEntry]) -> Result<(), String> {
         let options = &mut self.options;
-        for part in ["key", "value"] {
-            let subject = format!("{}-{part}", self.topic);
-            if schemas.iter().any(|it| it.subject == subject) {
-                options
-                    .entry(format!("{part}_schema"))
-                    .or_insert(Value::String(subject));
-            }
-        }
         let has_format = ["input", "format", "key_delimiter"]
             .iter()
             .any(|it| options.contains_key(*it));
@@ -189,6 +190,18 @@ impl RecordsEntry {
                 ));
             }
             _ => options.retain(|name, value| name != "input" || value != "lines"),
+        }
+        // An import finds the topic's subjects by itself.
+        if options.contains_key("input") || options.get("no_encode").is_some_and(|it| it == true) {
+            return Ok(());
+        }
+        for part in ["key", "value"] {
+            let subject = format!("{}-{part}", self.topic);
+            if schemas.iter().any(|it| it.subject == subject) {
+                options
+                    .entry(format!("{part}_schema"))
+                    .or_insert(Value::String(subject));
+            }
         }
         Ok(())
     }

@@ -5,7 +5,7 @@
 //! unchanged, because values may be binary.
 
 use std::collections::VecDeque;
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufRead, BufReader, IsTerminal as _, Read};
 use std::sync::mpsc::{Receiver, sync_channel};
 
 use ottla_config::text::{Encoding, Unreadable};
@@ -41,6 +41,9 @@ pub(in crate::commands) enum LineEndings {
 /// Starts a thread that reads standard input and sends the lines to the returned channel. The
 /// channel closes at the end of the input, or after a read error has been sent.
 pub(super) fn lines_of_stdin(ends: LineEndings) -> Receiver<Outcome<Vec<Line>>> {
+    if io::stdin().is_terminal() {
+        log_notice("enter one record per line; press Ctrl-D to finish");
+    }
     let (sender, receiver) = sync_channel(CHUNKS_AHEAD);
     std::thread::spawn(move || {
         let input = BufReader::with_capacity(CHUNK_SIZE_BYTES, io::stdin().lock());

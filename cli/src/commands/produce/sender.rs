@@ -2,7 +2,6 @@
 //! line number of each record that could not be produced.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::SystemTime;
 
 use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::At;
@@ -11,7 +10,6 @@ use ottla_client::producer::{
     BATCH_SIZE_BYTES, DeliveryListener, DeliveryResult, Producer, ProducerConfig, can_resend,
 };
 use ottla_client::record::{OVERHEAD_BYTES, Record};
-use ottla_client::values::epoch_ms;
 use ottla_protocol::error::ErrorCode;
 use ottla_state::placement::partition_of_key;
 use rand::rngs::StdRng;
@@ -22,7 +20,7 @@ use super::{Acks, Codec};
 use crate::fault::Outcome;
 use crate::output::notice;
 
-const BATCH_HEADER_BYTES: usize = 61;
+pub(super) const BATCH_HEADER_BYTES: usize = 61;
 const INIT_PRODUCER_ID: i16 = 22;
 /// The transaction timeout: the maximum that brokers allow by default.
 pub(in crate::commands) const TRANSACTION_MS: i32 = 900_000;
@@ -79,6 +77,8 @@ pub(in crate::commands) struct Sender {
     partition_count: i32,
     /// The batch size: a partition's buffered records are sent when they reach this many bytes.
     batch_size_bytes: usize,
+    /// The size of the largest batch that the topic accepts.
+    pub(super) limit_bytes: usize,
     pending: BTreeMap<i32, Pending>,
     /// The partition that receives records without a key, until its batch is sent.
     sticky_partition: i32,
@@ -134,6 +134,7 @@ impl Sender {
             batch_size_bytes: limit_bytes
                 .saturating_sub(BATCH_HEADER_BYTES)
                 .min(BATCH_SIZE_BYTES),
+            limit_bytes,
             pending: BTreeMap::new(),
             sticky_partition: StdRng::from_os_rng().random_range(0..partition_count),
             unavailable: BTreeSet::new(),
@@ -157,6 +158,10 @@ impl Sender {
         Ok(self.producer.end_transaction(commit)?)
     }
 
+    pub(super) fn cluster(&mut self) -> &mut Cluster {
+        &mut self.producer.cluster
+    }
+
     pub(in crate::commands) fn topic(&self) -> &str {
         &self.topic
     }
@@ -169,17 +174,6 @@ impl Sender {
 
     pub(in crate::commands) fn partition_count(&self) -> i32 {
         self.partition_count
-    }
-
-    /// Returns the oldest timestamp that the topic's retention keeps. An older record would be
-    /// deleted immediately.
-    pub(in crate::commands) fn oldest_kept_ms(&mut self) -> Option<i64> {
-        let mut config = |key| self.producer.cluster.topic_config(&self.topic, key);
-        let retention_ms: i64 = config("retention.ms")?.parse().ok()?;
-        let applies = retention_ms >= 0
-            && config("cleanup.policy")?.contains("delete")
-            && config("message.timestamp.type")? == "CreateTime";
-        applies.then(|| epoch_ms(SystemTime::now()).saturating_sub(retention_ms))
     }
 
     /// Returns the number of records written.

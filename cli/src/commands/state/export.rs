@@ -127,7 +127,7 @@ impl Export<'_> {
             Target::Parquet(path) => {
                 let drafts = parquet::Drafts::new(path)?;
                 let (columns, _) = pass(Columns::new(), &mut |_| Ok(()))?;
-                let mut files = drafts.begin(&columns, cut)?;
+                let mut files = drafts.begin(&columns, cut, self.options.is_raw)?;
                 let mut add = |row: &Row<'_>| same(row, &columns).and_then(|()| files.add(row));
                 let (_, counts) = pass(columns.clone(), &mut add)?;
                 files.finish(counts.errors > 0)?;

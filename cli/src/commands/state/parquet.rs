@@ -9,6 +9,7 @@ use ottla_rows::{Columns, ParquetFile, Row};
 use ottla_state::topic::ResolvedCut;
 use tempfile::NamedTempFile;
 
+use crate::commands::produce::dumps::UNDECODED;
 use crate::fault::Outcome;
 use crate::files::{draft_of, not_made};
 
@@ -44,12 +45,18 @@ impl Drafts {
         Ok(Drafts([draft(path.into())?, draft(errors_path(path))?]))
     }
 
-    pub(super) fn begin(self, columns: &Columns, cut: &ResolvedCut) -> Outcome<Files> {
+    pub(super) fn begin(
+        self,
+        columns: &Columns,
+        cut: &ResolvedCut,
+        is_raw: bool,
+    ) -> Outcome<Files> {
         let mut metadata = vec![
             ("ottla.topic", cut.topic.clone()),
             ("ottla.offsets", cut.offsets().to_string()),
         ];
         metadata.extend(cut.time_ms.map(|it| ("ottla.time", show_time(it))));
+        metadata.extend(is_raw.then(|| (UNDECODED, "true".to_owned())));
         let output = |(path, draft), columns: &Columns, is_errors| -> Outcome<Output> {
             let file = ParquetFile::new(columns, is_errors, &metadata)?;
             Ok(Output { path, draft, file })
