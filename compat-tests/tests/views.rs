@@ -7,10 +7,10 @@ use ottla_compat_tests::cluster::Cluster;
 use ottla_compat_tests::rust_client::{self as client, TIMEOUT};
 use ottla_testkit::broker::{Broker, Settings, ottla_binary};
 use ottla_testkit::require;
-use rdkafka::Message as _;
-use rdkafka::consumer::{CommitMode, Consumer as _};
+use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _};
 use rdkafka::error::KafkaError;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
+use rdkafka::{Message as _, Offset, TopicPartitionList};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -124,6 +124,33 @@ fn a_view_is_its_topics_state_ends_at_its_cut_and_cannot_be_changed() -> Result<
     );
     writer.commit_transaction(TIMEOUT)?;
     ensure!(run(at, &format!("kcat -C -e -t {} -f %k,", named.ok()?))?.ok()? == "a,");
+    Ok(())
+}
+
+#[test]
+fn the_position_of_librdkafka_reaches_the_end_of_a_view_that_ends_in_a_gap() -> Result<()> {
+    let broker = Broker::start_ours(|settings| settings)?;
+    let at = broker.bootstrap();
+    client::create_topic(at, "t", 2, &[])?;
+    client::change(at, "t", 0, "a=1 b=1 b")?;
+    client::change(at, "t", 1, "x=1 x")?;
+    let view = "t@offsets.0-3.1-2";
+    let consumer: BaseConsumer = client::config(at, &[("group.id", "reader")]).create()?;
+    let mut partitions = TopicPartitionList::new();
+    partitions.add_partition_offset(view, 0, Offset::Beginning)?;
+    partitions.add_partition_offset(view, 1, Offset::Beginning)?;
+    consumer.assign(&partitions)?;
+    let deadline = Instant::now() + TIMEOUT;
+    let mut offsets = Vec::new();
+    let mut positions = Vec::new();
+    while positions != [Offset::Offset(3), Offset::Offset(2)] {
+        ensure!(Instant::now() < deadline, "it stopped at {positions:?}");
+        let record = consumer.poll(Duration::from_millis(50)).transpose()?;
+        offsets.extend(record.map(|record| record.offset()));
+        let reached = consumer.position()?;
+        positions = reached.elements().iter().map(|it| it.offset()).collect();
+    }
+    ensure!(offsets == [0], "{offsets:?}");
     Ok(())
 }
 

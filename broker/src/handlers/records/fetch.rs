@@ -119,6 +119,7 @@ pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
         follower.is_some(),
     ));
     let mut pass = FetchState::new(plan, max_bytes, isolation);
+    pass.version = ctx.version;
     if let Some(follower) = follower {
         pass.throttle = FetchThrottle::new(ctx.broker, follower.id);
         pass.reports_commits = is_rack_aware && pass.plan.incremental;

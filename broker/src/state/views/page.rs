@@ -1,10 +1,10 @@
 //! Reads a view's records for one partition of a Fetch request.
 //!
-//! An empty batch after the last record advances a consumer to the cut. kafkajs and kafka-go ignore
-//! it and fetch again from just after that record, and kafka-go restarts at offset 1 if it receives
-//! only an empty batch. A fetch from that range therefore gets the last record again, which clients
-//! skip because it is below their offset. That response is sent only after the fetch's maximum
-//! wait.
+//! A commit marker after the last record advances a consumer to the cut. Older clients get an empty
+//! batch instead. kafka-go ignores that and fetches again from just after the record, and restarts
+//! at offset 1 if it receives only an empty batch. A fetch from that range therefore gets the last
+//! record again, which clients skip because it is below their offset. That response is sent only
+//! after the fetch's maximum wait.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,15 +12,20 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::types::Offset;
+use ottla_protocol::types::{LeaderEpoch, Offset, ProducerId};
 use ottla_replica::partition::{PartitionRead, ReadFrom, Watermarks};
 use ottla_state::query::Answer;
 use ottla_state::topic::State;
 use ottla_state::{Refusal, StateError};
 use ottla_storage::disk::RecordData;
+use ottla_storage::log::Marker;
 
 use super::View;
 use crate::state::{States, TierWait, answer_with, needs_waiting};
+
+/// The first Fetch version whose clients get a marker. librdkafka's position does not pass an empty
+/// batch, but kafka-go, which sends version 10, would deliver a marker as a record.
+const MARKER_FROM: i16 = 11;
 
 pub(crate) struct Page {
     pub(crate) view: Arc<View>,
@@ -30,6 +35,7 @@ pub(crate) struct Page {
     pub(crate) marks: Watermarks,
     /// The space left in the whole response.
     pub(crate) available_bytes: u32,
+    pub(crate) fetch_version: i16,
 }
 
 impl fmt::Debug for Page {
@@ -135,16 +141,27 @@ impl Page {
         }
         let end = self.marks.high_watermark;
         if last + 1 < end.0 {
-            let empty = BatchBuilder::new()
-                .base_offset(Offset(end.0 - 1))
-                .last_offset_delta(0)
-                .build();
-            batches.push(
-                empty
-                    .expect("a batch without records can always be built")
-                    .freeze(),
-            );
+            batches.push(self.ending(Offset(end.0 - 1)));
         }
         Ok((batches, end))
+    }
+
+    /// Returns a batch that advances a consumer beyond `offset`, and gives it no record.
+    fn ending(&self, offset: Offset) -> Bytes {
+        let batch = if self.fetch_version >= MARKER_FROM {
+            let marker = Marker {
+                producer_id: ProducerId(0),
+                producer_epoch: 0,
+                committed: true,
+                coordinator_epoch: 0,
+                stamp_ms: self.state.cut.time_ms,
+            };
+            marker.batch(0)
+        } else {
+            BatchBuilder::new().last_offset_delta(0).build()
+        };
+        let mut batch = batch.expect("a small uncompressed batch can always be built");
+        batch.stamp(offset, LeaderEpoch::NONE);
+        batch.freeze()
     }
 }

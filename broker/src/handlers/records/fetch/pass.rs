@@ -79,6 +79,8 @@ pub(super) struct FetchState {
     pub(super) reports_commits: bool,
     /// Whether a target has waited for its records from the remote tier.
     pub(super) awaits_tier: bool,
+    /// The version of the request, which decides how a view ends.
+    pub(super) version: i16,
 }
 
 impl FetchState {
@@ -103,6 +105,7 @@ impl FetchState {
             rack_brokers: Vec::new(),
             reports_commits: false,
             awaits_tier: false,
+            version: 0,
         }
     }
 
@@ -366,7 +369,7 @@ impl FetchState {
             .cold_result
             .take_if(|cold_result| cold_result.index == index);
         let look = match cold_result.map(|cold_result| cold_result.outcome) {
-            None => of_view::look(logs, &view, partition, &from, available_bytes),
+            None => of_view::look(logs, &view, partition, &from, available_bytes, self.version),
             Some(Outcome::Viewed(Ok(read))) => Look::Found(Found::Read(read)),
             Some(Outcome::Viewed(Err(error))) => Look::Found(Found::Failed(error, None)),
             Some(_) => Look::Found(Found::Failed(ReadRefused::Lost.error_code(), None)),

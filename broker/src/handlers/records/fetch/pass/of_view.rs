@@ -35,6 +35,7 @@ pub(in crate::handlers::records::fetch) fn look(
     index: i32,
     from: &ReadFrom,
     available_bytes: u32,
+    fetch_version: i16,
 ) -> Look {
     let (partition, marks) = match leader_partition(logs, view, index, from) {
         Ok(led) => led,
@@ -70,6 +71,7 @@ pub(in crate::handlers::records::fetch) fn look(
         partition: index,
         marks,
         available_bytes,
+        fetch_version,
     };
     Look::ToRead(partition, page)
 }
