@@ -18,8 +18,9 @@ use ottla_protocol::batch::{BatchBuilder, Compression};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use ottla_protocol::private_tags::EXPECTED_END_TAG;
+use ottla_protocol::private_tags::{EXPECTED_END_TAG, SEEN_RECORDS_TAG};
 use ottla_protocol::types::ProducerId;
+use ottla_state::{Seen, query};
 
 pub use delivery::{BATCH_SIZE_BYTES, DeliveryListener, DeliveryResult, can_resend};
 
@@ -73,6 +74,9 @@ pub struct ProducerConfig {
 pub struct Producer {
     pub config: ProducerConfig,
     pub cluster: Cluster,
+    /// If set, a leader refuses a batch with OFFSET_OUT_OF_RANGE when one of its keys has other
+    /// records than these, which are given by partition. It needs feature level 2.
+    pub seen: Option<Vec<Seen>>,
     id: Option<(ProducerId, i16)>,
     /// A batch was abandoned, so the broker could mistake the next batch with its sequence number
     /// for a duplicate.
@@ -100,6 +104,7 @@ impl Producer {
                 always_splits: false,
             },
             cluster,
+            seen: None,
             id: None,
             needs_new_id: true,
             transaction: None,
@@ -364,11 +369,19 @@ impl Producer {
         if sent.is_empty() {
             return verdicts;
         }
-        let request = api::ProduceRequest::default()
+        let mut request = api::ProduceRequest::default()
             .with_acks(self.config.acks)
             .with_transactional_id(self.transaction.as_ref().map(Transactions::wire_id))
             .with_timeout_ms(self.config.request_timeout_ms)
             .with_topic_data(vec![data]);
+        if let Some(seen) = &self.seen {
+            let of_partition = |index: &i32| Some((*index, seen.get(*index as usize)?));
+            let tag = query::encode(
+                &BTreeMap::from_iter(sent.iter().filter_map(of_partition)),
+                0,
+            );
+            request = request.with_unknown_tagged_field(SEEN_RECORDS_TAG as i32, tag);
+        }
         let connected = self.cluster.connection(leader).map(|_| ());
         let exchanged = connected.map(|()| self.exchange(leader, &request));
         verdicts.extend(sent.into_iter().map(|partition| {

@@ -36,6 +36,9 @@ private_tags! {
     /// In the request of a cluster link or a restore: one mirror operation
     /// ([`Order`](crate::mirror::Order)) per partition.
     ORDERS_TAG: u32 = 10_001 in Produce, level 0;
+    /// In the request: for each partition, the records that the writer has seen. The leader appends
+    /// a batch only if none of its keys has any other record.
+    SEEN_RECORDS_TAG: u32 = 10_002 in Produce, level 2;
 
     /// Empty in the request. It asks for committed batches as they are stored, with their append
     /// times. A follower may also answer.

@@ -7,7 +7,7 @@
 use std::ops::Range;
 
 use crate::error::DecodeError;
-use crate::private_tags::{EXPECTED_END_TAG, ORDERS_TAG};
+use crate::private_tags::{EXPECTED_END_TAG, ORDERS_TAG, SEEN_RECORDS_TAG};
 use crate::request_topics::{RequestTopic, TopicParser, text};
 use crate::types::Offset;
 use crate::wire::Reader;
@@ -29,6 +29,8 @@ pub struct ProduceView {
     pub expected_end: Option<Offset>,
     /// The position in the body of the mirror operations, which are the value of [`ORDERS_TAG`].
     pub orders: Option<Range<usize>>,
+    /// The position in the body of the value of [`SEEN_RECORDS_TAG`].
+    pub seen_records: Option<Range<usize>>,
     transactional_id: Option<Range<usize>>,
     topics: Vec<RequestTopic>,
     partitions: Vec<ProducePartition>,
@@ -87,12 +89,15 @@ impl ProduceView {
         )?;
         self.expected_end = None;
         self.orders = None;
+        self.seen_records = None;
         if flexible {
             reader.tagged_fields_at(|tag, start, value| {
                 if tag == EXPECTED_END_TAG {
                     self.expected_end = Some(Offset(value.i64()?));
                 } else if tag == ORDERS_TAG {
                     self.orders = Some(start..start + value.remaining());
+                } else if tag == SEEN_RECORDS_TAG {
+                    self.seen_records = Some(start..start + value.remaining());
                 }
                 Ok(())
             })?;

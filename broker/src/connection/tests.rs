@@ -33,6 +33,7 @@ mod second_broker;
 mod sessions;
 mod streams;
 mod timeouts;
+mod unseen;
 mod wire_rules;
 
 const TIMEOUT_MS: i32 = 10_000;

@@ -12,13 +12,13 @@ error_codes! {
     PartitionError wraps NoSpace, Append, Read, Log {
         Offline | DiskStalled => KAFKA_STORAGE_ERROR,
         NotHosted | NotLeader | Moving | Unconfirmed => NOT_LEADER_OR_FOLLOWER,
-        EndsElsewhere => OFFSET_OUT_OF_RANGE,
+        EndsElsewhere | KeyWritten | Unchecked => OFFSET_OUT_OF_RANGE,
         // Only followers get this. Other readers are served from the tier.
         Tiered => OFFSET_MOVED_TO_TIERED_STORAGE,
         Mirror | NoMirror => POLICY_VIOLATION,
         BadBatchRange => INVALID_RECORD,
         TransactionEnded => INVALID_TXN_STATE,
-        TooFewInSync | InMinority | Unreleased => NOT_ENOUGH_REPLICAS,
+        TooFewInSync | InMinority | Unreleased | Overtaken => NOT_ENOUGH_REPLICAS,
         TooFewInSyncAfterAppend => NOT_ENOUGH_REPLICAS_AFTER_APPEND,
         FencedLeaderEpoch => FENCED_LEADER_EPOCH,
         UnknownLeaderEpoch => UNKNOWN_LEADER_EPOCH,

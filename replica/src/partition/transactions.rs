@@ -5,9 +5,9 @@
 //! time. If a marker of that producer arrives in between, the batch belongs to a transaction that
 //! has ended. Appending it anyway would leave a hanging transaction.
 
-use ottla_protocol::batch::RecordBatch;
-use ottla_protocol::types::{Offset, ProducerId};
-use ottla_storage::log::{Marker, Origin, ProducerEntry};
+use ottla_protocol::batch::{BatchHeader, RecordBatch};
+use ottla_protocol::types::{LeaderEpoch, Offset, ProducerId};
+use ottla_storage::log::{Log, Marker, Origin, ProducerEntry};
 
 use super::refused::check_first_sequence;
 use super::{Appended, CommitCondition, Inner, Partition, PartitionError};
@@ -51,6 +51,21 @@ impl Guard {
     pub fn is_late(self, last_marker: Option<Offset>) -> bool {
         matches!(self, Guard::Marker(before) if before != last_marker)
     }
+
+    fn check(self, inner: &Inner, header: &BatchHeader) -> Result<(), PartitionError> {
+        match inner.transaction_status(header.producer_id, header.producer_epoch)? {
+            TransactionStatus::Begins(last_marker) if self.is_late(last_marker) => {
+                Err(PartitionError::TransactionEnded)
+            }
+            // Each transaction has a new epoch, which begins with sequence 0. The log checks this
+            // only for the producers that it knows.
+            _ if self == Guard::Epoch && inner.log()?.producer(header.producer_id)?.is_none() => {
+                inner.check_leads()?;
+                check_first_sequence(header)
+            }
+            _ => Ok(()),
+        }
+    }
 }
 
 impl Partition {
@@ -83,20 +98,30 @@ impl Partition {
     ) -> Result<Appended, PartitionError> {
         let header = *batch.header();
         self.append_from(Origin::Participant, batch, times, wait, |inner| {
-            match inner.transaction_status(header.producer_id, header.producer_epoch)? {
-                TransactionStatus::Begins(last_marker) if guard.is_late(last_marker) => {
-                    Err(PartitionError::TransactionEnded)
-                }
-                // Each transaction has a new epoch, which begins with sequence 0. The log checks
-                // this only for the producers that it knows.
-                _ if guard == Guard::Epoch
-                    && inner.log()?.producer(header.producer_id)?.is_none() =>
-                {
-                    inner.check_leads()?;
-                    check_first_sequence(&header)
-                }
-                _ => Ok(()),
+            guard.check(inner, &header)
+        })
+    }
+
+    /// Appends a batch if the leader epoch is still `epoch`, and `check` accepts the log under the
+    /// partition's lock. A batch that begins a transaction has a guard.
+    pub fn append_if(
+        &self,
+        batch: RecordBatch,
+        times: Times,
+        wait: Option<&mut LazyWait<'_>>,
+        guard: Option<Guard>,
+        epoch: LeaderEpoch,
+        check: impl FnOnce(&Log) -> Result<(), PartitionError>,
+    ) -> Result<Appended, PartitionError> {
+        let header = *batch.header();
+        let origin = guard.map_or(Origin::Client, |_| Origin::Participant);
+        self.append_from(origin, batch, times, wait, |inner| {
+            inner.check_leads()?;
+            if inner.state.leader_epoch() != epoch {
+                return Err(PartitionError::NotLeader);
             }
+            guard.map_or(Ok(()), |guard| guard.check(inner, &header))?;
+            check(inner.log()?)
         })
     }
 

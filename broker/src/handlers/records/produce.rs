@@ -10,8 +10,10 @@
 pub mod coalescer;
 mod mirror;
 mod transaction;
+mod unseen;
 mod validation;
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
@@ -33,6 +35,7 @@ use ottla_replica::metadata::TopicKey;
 use ottla_replica::partition::map::HostedTopic;
 use ottla_replica::partition::{Appended, CommitCondition, Partition, PartitionError};
 use ottla_replica::purgatory::LazyWait;
+use ottla_state::Seen;
 use ottla_storage::log::{AppendError, Sender};
 
 use crate::broker::Broker;
@@ -109,6 +112,8 @@ struct Produce {
     follows_refusal: bool,
     transactional_id: Option<String>,
     expected_end: Option<Offset>,
+    /// For a conditional append by keys: the records that the writer has seen, by partition.
+    seen: Option<BTreeMap<i32, Arc<Seen>>>,
     correlation_id: i32,
     topics: Vec<(TopicKey, usize)>,
     partitions: Vec<Outcome>,
@@ -151,6 +156,8 @@ enum Refused {
     Transaction(ErrorCode),
     #[error("a transactional batch cannot be combined with an expected log end offset")]
     ConditionInTransaction,
+    #[error("a conditional append by keys needs one topic, and one condition for each partition")]
+    InvalidCondition,
     #[error(transparent)]
     Schema(#[from] SchemaRefusal),
     #[error(transparent)]
@@ -172,7 +179,9 @@ impl ToErrorCode for Refused {
             Refused::NoTransactionalId => ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
             Refused::Checksum => ErrorCode::CORRUPT_MESSAGE,
             Refused::Transaction(error) => *error,
-            Refused::ConditionInTransaction => ErrorCode::INVALID_REQUEST,
+            Refused::ConditionInTransaction | Refused::InvalidCondition => {
+                ErrorCode::INVALID_REQUEST
+            }
             // Every client retries on this error and knows that nothing was stored.
             Refused::Schema(SchemaRefusal::Away(_)) => ErrorCode::NOT_ENOUGH_REPLICAS,
             Refused::Schema(_) => ErrorCode::INVALID_RECORD,
@@ -190,6 +199,12 @@ fn append_all(
     let logs = ctx.broker.logs();
     let mut produce = Produce::new(ctx, view);
     produce.transactional_id = view.transactional_id(&body).map(str::to_owned);
+    produce.seen = view.seen_records.clone().map(|range| {
+        let is_valid = view.topics().len() == 1 && view.expected_end.is_none();
+        let all = Seen::from_wire(&body[range]).filter(|_| is_valid);
+        let all = all.into_iter().flatten();
+        all.map(|(index, seen)| (index, Arc::new(seen))).collect()
+    });
     // Resolve the topic names first, because the body is split up afterwards.
     let topics: Vec<(TopicKey, Option<Arc<HostedTopic>>)> = view
         .topics()
@@ -294,6 +309,7 @@ impl Produce {
             follows_refusal: ctx.client.was_just_turned_away(ctx.now),
             transactional_id: None,
             expected_end: view.expected_end,
+            seen: None,
             correlation_id: ctx.correlation_id,
             topics: Vec::with_capacity(view.topics().len()),
             partitions: Vec::with_capacity(view.all_partitions().len()),
@@ -316,10 +332,14 @@ impl Produce {
             Ok(batch) => batch,
             Err(refused) => return self.refused(partition, index, &refused),
         };
+        if (self.seen.as_ref()).is_some_and(|seen| !seen.contains_key(&index)) {
+            return self.refused(partition, index, &Refused::InvalidCondition);
+        }
         self.link(&batch);
         let txn_start = TransactionStart::of(partition, batch.header());
         let work = partition.record_validator();
-        let is_long = work.is_long(batch.header(), self.sender)
+        let is_long = self.seen.is_some()
+            || work.is_long(batch.header(), self.sender)
             || !self.broker.schemas.passes_at_once(partition, &batch);
         if !is_long && txn_start.is_none() {
             let validated = work

@@ -154,7 +154,7 @@ fn simple(
     let ([topic], [asked]) = (view.topics(), view.all_partitions()) else {
         return None;
     };
-    if !matches!(view.acks, -1 | 1) || view.expected_end.is_some() {
+    if !matches!(view.acks, -1 | 1) || view.expected_end.is_some() || view.seen_records.is_some() {
         return None;
     }
     let logs = ctx.broker.logs();

@@ -113,6 +113,13 @@ impl Produce {
             .inspect_err(|_| partition.put_off(&txn_start.header))
     }
 
+    pub(super) fn guard(&self, txn_start: TransactionStart) -> Guard {
+        match self.generation() {
+            Generation::Explicit => Guard::Marker(txn_start.last_marker),
+            Generation::Implicit => Guard::Epoch,
+        }
+    }
+
     /// Appends the first batch of a transaction.
     pub(super) fn append_first(
         &self,
@@ -124,11 +131,7 @@ impl Produce {
         wait: &mut LazyWait<'_>,
     ) -> Outcome {
         let commit = (self.acks != 0).then_some(&mut *wait);
-        let guard = match self.generation() {
-            Generation::Explicit => Guard::Marker(txn_start.last_marker),
-            Generation::Implicit => Guard::Epoch,
-        };
-        let appended = partition.append_participant(batch, times, commit, guard);
+        let appended = partition.append_participant(batch, times, commit, self.guard(txn_start));
         self.appended(partition, index, appended, wait)
     }
 }

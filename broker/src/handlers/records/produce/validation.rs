@@ -19,10 +19,12 @@ use ottla_protocol::error::ErrorCode;
 use ottla_replica::clock::{Times, deadline_after_ms};
 use ottla_replica::partition::{Partition, PartitionError};
 use ottla_replica::purgatory::{LOOK_AGAIN, LazyWait, ProduceWait, Waiter};
+use ottla_state::Seen;
 use ottla_storage::log::RecordValidator;
 use parking_lot::Mutex;
 
 use super::transaction::TransactionStart;
+use super::unseen::KeyCheck;
 use super::{ALL_IN_SYNC, Outcome, Produce, Refused};
 use crate::broker::Broker;
 use crate::errors::ToErrorCode;
@@ -34,6 +36,8 @@ pub(super) struct Validation {
     partition: Arc<Partition>,
     txn_start: Option<TransactionStart>,
     validated: Mutex<Option<Result<RecordBatch, Refused>>>,
+    /// Set for a conditional append by keys, before the batch counts as validated.
+    keys: Mutex<Option<KeyCheck>>,
 }
 
 /// Notifies the request when dropped, so that the request also completes if the job panics.
@@ -59,9 +63,12 @@ impl Validation {
             partition: Arc::clone(partition),
             txn_start,
             validated: Mutex::new(None),
+            keys: Mutex::new(None),
         });
         let result = Arc::clone(&validation);
         let sender = produce.sender;
+        let seen = produce.seen.as_ref();
+        let seen = seen.and_then(|all| all.get(&partition.index).cloned());
         let plain_bytes_max = work.plain_bytes_max(&batch);
         let broker = Arc::downgrade(&produce.broker);
         produce
@@ -72,14 +79,30 @@ impl Validation {
                 let Some(broker) = broker.upgrade() else {
                     return;
                 };
-                match work.run(batch, sender, now_ms) {
+                let validated = work.run(batch, sender, now_ms).map_err(Refused::from);
+                match validated.and_then(|batch| result.check_keys(&broker, batch, seen)) {
                     Ok(batch) if broker.schemas.check(&result.partition, &batch).is_err() => {
                         result.check_schemas_again(&broker, batch, notifier);
                     }
-                    validated => *result.validated.lock() = Some(validated.map_err(Refused::from)),
+                    validated => *result.validated.lock() = Some(validated),
                 }
             });
         validation
+    }
+
+    fn check_keys(
+        &self,
+        broker: &Broker,
+        batch: RecordBatch,
+        seen: Option<Arc<Seen>>,
+    ) -> Result<RecordBatch, Refused> {
+        if let Some(seen) = seen {
+            let limits = broker.live_config().record_limits;
+            let check = KeyCheck::begin(&self.partition, &batch, seen, limits);
+            let check = check.inspect_err(|_| self.partition.put_off(batch.header()))?;
+            *self.keys.lock() = Some(check);
+        }
+        Ok(batch)
     }
 
     fn check_schemas_again(
@@ -110,6 +133,7 @@ impl Validation {
             partition: Arc::clone(partition),
             txn_start,
             validated: Mutex::new(Some(validated)),
+            keys: Mutex::new(None),
         })
     }
 }
@@ -245,23 +269,30 @@ impl ParkedProduce {
             let validated = validation.validated.lock().take();
             let times = Times { now, now_ms };
             let partition = &validation.partition;
-            self.produce.partitions[at] = match (validated, validation.txn_start) {
-                (Some(validated), Some(txn_start)) => {
-                    let produce = &self.produce;
-                    match produce.check_joined(partition, txn_start, joined, validated) {
-                        Ok(batch) => {
-                            let wait = &mut commits;
-                            produce.append_first(partition, index, txn_start, batch, times, wait)
-                        }
-                        Err(refused) => produce.refused(partition, index, &refused),
-                    }
+            let produce = &self.produce;
+            let txn_start = validation.txn_start;
+            let validated = validated.map(|validated| match txn_start {
+                Some(txn_start) => produce.check_joined(partition, txn_start, joined, validated),
+                None => validated,
+            });
+            let wait = &mut commits;
+            let keys = validation.keys.lock().take();
+            self.produce.partitions[at] = match (validated, txn_start, keys) {
+                (None, ..) => Outcome::failed(index, ErrorCode::UNKNOWN_SERVER_ERROR),
+                (Some(Ok(batch)), _, Some(keys)) => {
+                    let commit = (produce.acks != 0).then_some(&mut *wait);
+                    let guard = txn_start.map(|txn_start| produce.guard(txn_start));
+                    let epoch = keys.epoch;
+                    let appended = partition
+                        .append_if(batch, times, commit, guard, epoch, |log| keys.finish(log));
+                    produce.appended(partition, index, appended, wait)
                 }
-                (Some(validated), None) => {
-                    let wait = &mut commits;
-                    self.produce
-                        .append_validated(partition, index, validated, times, wait)
+                (Some(Ok(batch)), Some(txn_start), None) => {
+                    produce.append_first(partition, index, txn_start, batch, times, wait)
                 }
-                (None, _) => Outcome::failed(index, ErrorCode::UNKNOWN_SERVER_ERROR),
+                (Some(validated), ..) => {
+                    produce.append_validated(partition, index, validated, times, wait)
+                }
             };
         }
         let _ = commits.finish();
