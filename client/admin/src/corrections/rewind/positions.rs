@@ -8,11 +8,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use ottla_admin::writer::Writer;
 use ottla_client::cluster::offsets::{At as PartitionKey, EARLIEST, LATEST};
 use ottla_client::cluster::{Cluster, name_of};
 use ottla_client::consumer::reader::{Reader, ReaderOptions, Span};
-use ottla_client::error::Reason;
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::group::refused;
 use ottla_client::group::view::GroupView;
 use ottla_client::producer::Producer;
@@ -21,23 +20,21 @@ use ottla_protocol::types::TopicId;
 use ottla_state::topic::{ResolvedCut, State};
 use ottla_state::{At, time_text};
 
-use super::{Session, exactly_at, is_of, settled_state};
-use crate::arguments::ClientArgs;
-use crate::commands::group::past::{self, Committed};
-use crate::fault::{Exit, Fault, Outcome};
-use crate::output::notice;
+use super::reads::{Reads, is_of};
+use crate::past_offsets::{self as past, Committed};
+use crate::writer::Writer;
 
 const NON_EMPTY_GROUP: i16 = 68;
 const UNKNOWN_TOPIC: i16 = 3;
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 
-pub(super) struct Move {
-    pub(super) from: Option<i64>,
-    pub(super) to: i64,
+pub struct Move {
+    pub from: Option<i64>,
+    pub to: i64,
     /// The metadata of the commit. Kafka Streams keeps its stream time in it.
     metadata: String,
     /// In an intermediate topic, the number of records that are appended again.
-    pub(super) repeated: Option<u64>,
+    pub repeated: Option<u64>,
 }
 
 /// The records of an intermediate topic that were committed, and that its group had not read.
@@ -75,24 +72,23 @@ pub(super) fn require_empty(cluster: &mut Cluster, group: &str) -> Outcome {
     past::refuse_share_group(cluster, group)?;
     match GroupView::of(cluster, group) {
         Ok(view) if view.members.is_empty() => Ok(()),
-        Ok(_) => Err(refused(cluster, group, "a revert", NON_EMPTY_GROUP).into()),
+        Ok(_) => Err(refused(cluster, group, "a revert", NON_EMPTY_GROUP)),
         Err(error) if error.reason == Reason::UnknownGroup => Ok(()),
-        Err(error) => Err(error.into()),
+        Err(error) => Err(error),
     }
 }
 
 impl Positions {
     pub(super) fn find(
-        session: &mut Session,
+        reads: &mut Reads<'_>,
         groups: &BTreeSet<&String>,
         intermediate: &[String],
         time_ms: i64,
-        client: &ClientArgs,
     ) -> Outcome<Positions> {
         let mut positions = Positions::default();
         let mut all = Vec::new();
         for &group in groups {
-            let cluster = session.cluster(client)?;
+            let cluster = &mut *reads.cluster;
             let cut = past::resolve_cut(cluster, &At::Time(time_ms))?;
             let offsets = Offsets {
                 group,
@@ -106,22 +102,24 @@ impl Positions {
                 return Err(past::nothing(group, &cut));
             }
             for name in names {
-                let Some(topic) = Topic::read(session.cluster(client)?, name)? else {
-                    notice!("\"{group}\" is not moved in \"{name}\", which has been deleted");
+                let Some(topic) = Topic::read(reads.cluster, name)? else {
+                    reads.cluster.log_notice(&format!(
+                        "\"{group}\" is not moved in \"{name}\", which has been deleted"
+                    ));
                     continue;
                 };
                 let is_intermediate =
                     intermediate.contains(name) || is_of(name, group, "-repartition");
-                positions.add(session, &offsets, &topic, is_intermediate, client)?;
+                positions.add(reads, &offsets, &topic, is_intermediate)?;
             }
             all.push(offsets);
         }
-        positions.add_unread(session, &all, intermediate, client)?;
+        positions.add_unread(reads, &all, intermediate)?;
         match intermediate
             .iter()
             .find(|it| !positions.is_intermediate(it))
         {
-            Some(topic) => Err(Fault::usage(format!(
+            Some(topic) => Err(Error::invalid_input(format!(
                 "none of the groups reads \"{topic}\""
             ))),
             None => Ok(positions),
@@ -133,12 +131,11 @@ impl Positions {
     /// topic, because the topics of the application `app-v2` are also named like those of `app`.
     fn add_unread(
         &mut self,
-        session: &mut Session,
+        reads: &mut Reads<'_>,
         all: &[Offsets<'_>],
         intermediate: &[String],
-        client: &ClientArgs,
     ) -> Outcome {
-        for found in session.cluster(client)?.metadata(None, false)?.topics {
+        for found in reads.cluster.metadata(None, false)?.topics {
             let name = name_of(&found);
             let is_named = intermediate.iter().any(|it| it == name);
             let fits = |group| is_of(name, group, "-repartition") || is_named && all.len() == 1;
@@ -147,17 +144,17 @@ impl Positions {
             let Some(offsets) = reader.filter(|_| !self.reads(name)) else {
                 continue;
             };
-            let Some(topic) = Topic::read(session.cluster(client)?, name)? else {
+            let Some(topic) = Topic::read(reads.cluster, name)? else {
                 continue;
             };
             if is_named {
-                self.add(session, offsets, &topic, true, client)?;
+                self.add(reads, offsets, &topic, true)?;
             } else if !topic.logs.iter().all(Range::is_empty) {
-                notice!(
+                reads.cluster.log_notice(&format!(
                     "warning: \"{name}\" is left out, because \"{}\" has no offsets in it. If it \
                      belongs to this application, name it with --intermediate",
                     offsets.group
-                );
+                ));
             }
         }
         Ok(())
@@ -165,26 +162,27 @@ impl Positions {
 
     fn add(
         &mut self,
-        session: &mut Session,
+        reads: &mut Reads<'_>,
         offsets: &Offsets<'_>,
         topic: &Topic<'_>,
         is_intermediate: bool,
-        client: &ClientArgs,
     ) -> Outcome {
-        let mut moves = offsets.moves_in(session, topic, is_intermediate)?;
+        let mut moves = offsets.moves_in(reads, topic, is_intermediate)?;
         if is_intermediate {
             if !self.intermediate.insert(topic.name.to_owned()) {
                 let what = format!("two groups read the intermediate topic \"{}\"", topic.name);
-                return Err(Fault::usage(what).why("each would get the records of the other again"));
+                return Err(
+                    Error::invalid_input(what).why("each would get the records of the other again")
+                );
             }
-            let ends = settled_state(session, topic.name)?.cut.offsets().0;
-            let pending = Pending::find(session, topic, &moves, offsets.time_ms)?;
+            let ends = reads.settled_state(topic.name)?.cut.offsets().0;
+            let pending = Pending::find(reads, topic, &moves, offsets.time_ms)?;
             for (partition, it) in &mut moves {
                 it.to = ends[*partition as usize];
                 it.repeated = Some(0);
             }
             if let Some(pending) = pending {
-                pending.each(client, |record| {
+                pending.each(reads.cluster.another(), |record| {
                     let it = moves.get_mut(&record.partition);
                     it.into_iter()
                         .for_each(|it| *it.repeated.get_or_insert(0) += 1);
@@ -214,7 +212,7 @@ impl Positions {
     }
 
     /// Adds the offsets to the producer's transaction.
-    pub(super) fn commit(&self, producer: &mut Producer, cluster: &mut Cluster) -> Outcome {
+    pub(super) fn commit(&self, producer: &mut Producer) -> Outcome {
         for (group, moves) in &self.groups {
             let offset =
                 |(at, it): (&PartitionKey, &Move)| (at.clone(), (it.to, it.metadata.clone()));
@@ -223,7 +221,7 @@ impl Positions {
         // A coordinator accepts these offsets even if the group has got members. A member that
         // joins from now on waits for the end of the transaction.
         let mut groups = self.groups.keys();
-        groups.try_for_each(|group| require_empty(cluster, group))
+        groups.try_for_each(|group| require_empty(&mut producer.cluster, group))
     }
 }
 
@@ -239,7 +237,7 @@ impl<'a> Topic<'a> {
         };
         if found.error_code == TOPIC_AUTHORIZATION_FAILED {
             let doing = format!("reading the offsets of \"{name}\"");
-            return Err(Fault::broker(&doing, found.error_code, None));
+            return Err(Error::broker(&doing, found.error_code, None));
         }
         let leaders = cluster.leaders(&[name.to_owned()].into())?;
         let indexes = 0..found.partitions.len() as i32;
@@ -250,7 +248,7 @@ impl<'a> Topic<'a> {
         let logs: Option<Vec<_>> = places.iter().map(log).collect();
         let logs = logs.filter(|logs| !logs.is_empty()).ok_or_else(|| {
             let what = format!("the offsets of \"{name}\" cannot be read");
-            Fault::new("E1703", Exit::Unreachable, what)
+            Error::new(Reason::StateUnavailable, ErrorKind::Unavailable, what)
         })?;
         let id = TopicId(found.topic_id);
         Ok(Some(Topic { name, id, logs }))
@@ -265,7 +263,7 @@ impl Offsets<'_> {
     /// Returns the moves to the group's earlier positions in a topic, by partition.
     fn moves_in(
         &self,
-        session: &mut Session,
+        reads: &mut Reads<'_>,
         topic: &Topic<'_>,
         is_intermediate: bool,
     ) -> Outcome<BTreeMap<i32, Move>> {
@@ -282,8 +280,7 @@ impl Offsets<'_> {
                 None if from.is_none() => continue,
                 None => {
                     if ends_then.is_none() {
-                        ends_then =
-                            Some(exactly_at(session, topic.name, self.time_ms)?.offsets().0);
+                        ends_then = Some(reads.exactly_at(topic.name, self.time_ms)?.offsets().0);
                     }
                     let end = ends_then.iter().flatten().nth(partition as usize);
                     if end.is_some_and(|end| *end > 0) {
@@ -305,14 +302,14 @@ impl Offsets<'_> {
             };
             moves.insert(partition, it);
         }
-        self.require_uncompacted(session, topic.name, &moves)?;
+        self.require_uncompacted(reads, topic.name, &moves)?;
         Ok(moves)
     }
 
     /// Fails if compaction may have removed records that the group has to read again.
     fn require_uncompacted(
         &self,
-        session: &mut Session,
+        reads: &mut Reads<'_>,
         topic: &str,
         moves: &BTreeMap<i32, Move>,
     ) -> Outcome {
@@ -320,10 +317,8 @@ impl Offsets<'_> {
         if topic.contains('@') {
             return Ok(());
         }
-        let cut_positions = session.ask(|brokers| {
-            let now = ResolvedCut::at(brokers, topic, &At::Latest)?;
-            now.positions(brokers, &now.offsets().0)
-        })?;
+        let now = ResolvedCut::at(reads.brokers, topic, &At::Latest)?;
+        let cut_positions = now.positions(reads.brokers, &now.offsets().0)?;
         for (partition, cut_position) in (0..).zip(cut_positions) {
             let end = cut_position.bounds.compacted_to;
             if let Some(Move { to, .. }) = moves.get(&partition).filter(|it| it.to < end) {
@@ -334,19 +329,19 @@ impl Offsets<'_> {
         Ok(())
     }
 
-    fn lost(&self, (topic, partition): &PartitionKey, why: &str) -> Fault {
+    fn lost(&self, (topic, partition): &PartitionKey, why: &str) -> Error {
         let group = self.group;
         let time = time_text(self.time_ms);
         let what =
             format!("\"{group}\" cannot go back to {time} in \"{topic}\" partition {partition}");
-        Fault::new("E1728", Exit::NotFound, what).why(why)
+        Error::new(Reason::PositionLost, ErrorKind::NotFound, what).why(why)
     }
 }
 
 impl Pending {
     /// Returns `None` if the topic is newer than the time.
     fn find(
-        session: &mut Session,
+        reads: &mut Reads<'_>,
         topic: &Topic<'_>,
         moves: &BTreeMap<i32, Move>,
         time_ms: i64,
@@ -354,11 +349,11 @@ impl Pending {
         if !topic.existed_at(time_ms) {
             return Ok(None);
         }
-        let cut = exactly_at(session, topic.name, time_ms)?;
+        let cut = reads.exactly_at(topic.name, time_ms)?;
         let unread = |(it, end): (&Move, i64)| it.to..end.max(it.to);
         Ok(Some(Pending {
             offsets: moves.values().zip(cut.offsets().0).map(unread).collect(),
-            then: session.state(&cut, b"")?,
+            then: cut.state(reads.brokers, b"")?,
         }))
     }
 
@@ -367,19 +362,21 @@ impl Pending {
     }
 
     /// Appends the records again, with their partitions and timestamps.
-    pub(super) fn repeat(&self, writer: &mut Writer<'_>, client: &ClientArgs) -> Outcome {
-        self.each(client, |record| Ok(writer.add(record)?))?;
-        Ok(writer.flush()?)
+    pub(super) fn repeat(&self, writer: &mut Writer<'_>) -> Outcome {
+        self.each(writer.producer.cluster.another(), |record| {
+            writer.add(record)
+        })?;
+        writer.flush()
     }
 
-    fn each(&self, client: &ClientArgs, mut take: impl FnMut(Record) -> Outcome) -> Outcome {
+    fn each(&self, cluster: Cluster, mut take: impl FnMut(Record) -> Outcome) -> Outcome {
         let reading = ReaderOptions {
             read_committed: true,
             has_end: true,
             endless: false,
             lost: None,
         };
-        let mut reader = Reader::new(client.connect()?, reading);
+        let mut reader = Reader::new(cluster, reading);
         let spans = self.offsets.iter().map(|offsets| Span {
             next_offset: offsets.start,
             stop_offset: offsets.end,

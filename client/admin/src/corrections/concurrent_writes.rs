@@ -43,7 +43,7 @@ impl Writes {
 /// Returns the keys that were written concurrently, each with whether the revert has replaced that
 /// write. `before` is the state that the revert compared against, `is_chosen` selects the keys that
 /// it covers, and `ours` holds the positions of its records.
-pub fn find(
+pub(super) fn find(
     cluster: Cluster,
     before: &State,
     prefix: &[u8],

@@ -8,45 +8,48 @@ use serde_json::value::RawValue;
 
 /// Limits the recursion, because each level parses its part of the documents again. Deeper values
 /// are compared as a whole.
-const DEPTH_MAX: usize = 16;
+pub(crate) const DEPTH_MAX: usize = 16;
+/// A value with a longer path is also compared as a whole, because each of its fields would repeat
+/// that path.
+pub(crate) const PATH_BYTES_MAX: usize = 1024;
 
 /// A field that differs. If it is missing on one side, that side is omitted, to distinguish it from
 /// `null`.
 #[derive(Serialize)]
-pub(super) struct Field {
+pub struct Field {
     /// The path in jq syntax, such as `.items[0].price`.
-    pub(super) field: String,
+    pub field: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) before: Option<Box<RawValue>>,
+    pub before: Option<Box<RawValue>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) after: Option<Box<RawValue>>,
+    pub after: Option<Box<RawValue>>,
 }
 
 /// Returns the fields that differ. Empty unless both values are JSON objects, or arrays of equal
 /// length.
-pub(super) fn between(before: Option<&[u8]>, after: Option<&[u8]>) -> Vec<Field> {
+pub fn between(before: Option<&[u8]>, after: Option<&[u8]>) -> Vec<Field> {
     let mut fields = Vec::new();
-    let both = [before, after].map(|bytes| serde_json::from_slice(bytes?).ok());
-    compare(String::new(), both, 0, &mut fields);
+    each_between(before, after, &mut |field| fields.push(field));
     fields
 }
 
-fn compare(path: String, both: [Option<&RawValue>; 2], depth: usize, into: &mut Vec<Field>) {
+/// Like [`between`], for a caller that keeps only some of the fields.
+pub fn each_between(before: Option<&[u8]>, after: Option<&[u8]>, into: &mut dyn FnMut(Field)) {
+    let both = [before, after].map(|bytes| serde_json::from_slice(bytes?).ok());
+    compare(String::new(), both, 0, into);
+}
+
+fn compare(path: String, both: [Option<&RawValue>; 2], depth: usize, into: &mut dyn FnMut(Field)) {
     let texts = both.map(|side| side.map(RawValue::get));
     if texts[0] == texts[1] {
         return;
     }
-    let texts = texts.map(|text| text.filter(|_| depth < DEPTH_MAX).unwrap_or_default());
+    let is_split = depth < DEPTH_MAX && path.len() < PATH_BYTES_MAX;
+    let texts = texts.map(|text| text.filter(|_| is_split).unwrap_or_default());
     if let [Ok(old), Ok(new)] = texts.map(serde_json::from_str::<BTreeMap<String, &RawValue>>) {
         for name in BTreeSet::from_iter(old.keys().chain(new.keys())) {
-            let is_word = name.chars().all(|c| c.is_alphanumeric() || c == '_');
-            let path = if is_word && !name.is_empty() {
-                format!("{path}.{name}")
-            } else {
-                format!("{path}.{}", serde_json::json!(name))
-            };
             compare(
-                path,
+                child_path(&path, name),
                 [old.get(name).copied(), new.get(name).copied()],
                 depth + 1,
                 into,
@@ -65,11 +68,20 @@ fn compare(path: String, both: [Option<&RawValue>; 2], depth: usize, into: &mut 
         }
     } else if depth > 0 {
         let [before, after] = both.map(|side| side.map(on_one_line));
-        into.push(Field {
+        into(Field {
             field: path,
             before,
             after,
         });
+    }
+}
+
+pub(crate) fn child_path(path: &str, name: &str) -> String {
+    let is_word = name.chars().all(|c| c.is_alphanumeric() || c == '_');
+    if is_word && !name.is_empty() {
+        format!("{path}.{name}")
+    } else {
+        format!("{path}.{}", serde_json::json!(name))
     }
 }
 

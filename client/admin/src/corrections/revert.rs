@@ -1,0 +1,218 @@
+//! A revert appends the records that make a topic's latest state equal to an earlier one. Other
+//! producers are not blocked, so the keys that they write meanwhile are reported.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::hash::{BuildHasher as _, RandomState};
+
+use ottla_client::cluster::Cluster;
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_client::record::Record;
+use ottla_client::row;
+use ottla_state::topic::{Change, Diff, RecordPosition, ResolvedCut, State};
+use ottla_state::{At, Brokers, StateError};
+
+use super::concurrent_writes;
+use super::transaction::Transaction;
+use crate::writer::Writer;
+
+/// The keys that a revert covers. The default is all keys.
+#[derive(Clone, Default)]
+pub struct Keys {
+    pub prefix: Vec<u8>,
+    named: Option<BTreeSet<Vec<u8>>>,
+}
+
+impl Keys {
+    pub fn new(mut prefix: Vec<u8>, mut named: Option<BTreeSet<Vec<u8>>>) -> Keys {
+        if let Some(named) = &mut named {
+            named.retain(|key| key.starts_with(&prefix));
+            // The common prefix of the keys makes the states smaller.
+            if let Some((first, last)) = named.first().zip(named.last()) {
+                let common = first
+                    .iter()
+                    .zip(last)
+                    .take_while(|(one, other)| one == other);
+                prefix = first[..common.count()].to_vec();
+            }
+        }
+        Keys { prefix, named }
+    }
+
+    fn has(&self, key: &[u8]) -> bool {
+        self.named.as_ref().is_none_or(|keys| keys.contains(key))
+    }
+}
+
+pub struct Revert {
+    pub latest: State,
+    /// The changes of all keys with the prefix.
+    pub diff: Diff,
+    /// The number of keys that were left out so far because they have changed since a preview.
+    pub skipped: u64,
+    keys: Keys,
+    /// The hashes of those keys.
+    newer: HashSet<u64>,
+    hasher: RandomState,
+    placement: Placement,
+    stored: Vec<RecordPosition>,
+}
+
+fn key_of(Change { before, after }: &Change) -> &[u8] {
+    let entry = before.as_ref().or(after.as_ref());
+    entry.map_or(&[], |entry| row::of_entry(entry).key)
+}
+
+impl Revert {
+    /// Compares two states, which have the prefix of `keys`.
+    pub fn plan(
+        brokers: &mut dyn Brokers,
+        latest: State,
+        wanted: &State,
+        keys: Keys,
+    ) -> Outcome<Revert> {
+        check_partitions(&wanted.cut, &latest.cut)?;
+        Ok(Revert {
+            diff: Diff::between(brokers, &latest, wanted)?,
+            placement: Placement::new(brokers, &latest)?,
+            latest,
+            skipped: 0,
+            keys,
+            newer: HashSet::new(),
+            hasher: RandomState::new(),
+            stored: Vec::new(),
+        })
+    }
+
+    /// Returns the number of keys with the prefix that differ.
+    pub fn differing(&self) -> u64 {
+        self.diff.added + self.diff.changed + self.diff.removed
+    }
+
+    /// Leaves out the keys that have changed since the cut `seen`.
+    pub fn skip_changed_since(
+        &mut self,
+        brokers: &mut dyn Brokers,
+        seen: &At,
+    ) -> Result<(), StateError> {
+        let seen = ResolvedCut::at(brokers, &self.latest.cut.topic, seen)?;
+        if seen != self.latest.cut {
+            let seen = seen.state(brokers, &self.keys.prefix)?;
+            let mut diff = Diff::between(brokers, &seen, &self.latest)?;
+            while let Some(change) = diff.next(brokers)? {
+                self.newer.insert(self.hasher.hash_one(key_of(&change)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the next change, and makes it if there is a transaction. All records are appended
+    /// when it returns `None`.
+    pub fn next(
+        &mut self,
+        brokers: &mut dyn Brokers,
+        transaction: Option<&mut Transaction>,
+    ) -> Outcome<Option<Change>> {
+        let writer = transaction
+            .map(|it| it.writer(&self.latest.cut.topic))
+            .transpose()?;
+        while let Some(change) = self.diff.next(brokers)? {
+            let key = key_of(&change);
+            if !self.keys.has(key) {
+                continue;
+            }
+            if self.newer.contains(&self.hasher.hash_one(key)) {
+                self.skipped += 1;
+                continue;
+            }
+            if let Some(writer) = writer {
+                self.placement.write(&change, writer)?;
+            }
+            return Ok(Some(change));
+        }
+        if let Some(writer) = writer {
+            writer.flush()?;
+            self.stored.append(&mut writer.stored);
+        }
+        Ok(None)
+    }
+
+    /// Returns the keys that other producers wrote meanwhile, each with whether the revert has
+    /// replaced that write. The transaction's markers must have been written.
+    pub fn concurrent_writes(self, cluster: Cluster) -> Outcome<Vec<(Vec<u8>, bool)>> {
+        let is_chosen = |key: &[u8]| self.keys.has(key);
+        concurrent_writes::find(
+            cluster,
+            &self.latest,
+            &self.keys.prefix,
+            is_chosen,
+            self.stored,
+        )
+    }
+}
+
+/// Checks that the topic has enough partitions. Records are written to their original partitions,
+/// and an earlier topic of the same name may have had more.
+fn check_partitions(then: &ResolvedCut, now: &ResolvedCut) -> Outcome {
+    let needed = then.offsets().0.len();
+    let count = now.offsets().0.len();
+    let what = format!(
+        "\"{}\" had {needed} partitions at that time, but has only {count} now",
+        now.topic
+    );
+    if needed <= count {
+        Ok(())
+    } else {
+        Err(Error::new(
+            Reason::TooFewPartitions,
+            ErrorKind::Conflict,
+            what,
+        ))
+    }
+}
+
+/// Turns the changes from the latest state to the wanted one into records.
+struct Placement {
+    /// The keys that exist in several partitions. Consumers read partitions in any order, so such a
+    /// key must get the same last record in each of them.
+    scattered: BTreeMap<Vec<u8>, BTreeSet<i32>>,
+}
+
+impl Placement {
+    fn new(brokers: &mut dyn Brokers, latest: &State) -> Result<Placement, StateError> {
+        let mut scattered = BTreeMap::<Vec<u8>, BTreeSet<i32>>::new();
+        let mut pages = latest.scattered();
+        while let Some(page) = pages.next(brokers)? {
+            page.each(|record| {
+                let key = record.key().unwrap_or_default();
+                scattered
+                    .entry(key.into())
+                    .or_default()
+                    .insert(page.partition);
+                Ok::<_, StateError>(())
+            })?;
+        }
+        Ok(Placement { scattered })
+    }
+
+    fn write(&mut self, Change { before, after }: &Change, writer: &mut Writer<'_>) -> Outcome {
+        let Some(row) = after.as_ref().or(before.as_ref()).map(row::of_entry) else {
+            return Ok(());
+        };
+        let mut partitions = self.scattered.remove(row.key).unwrap_or_default();
+        partitions.insert(row.partition);
+        let record = match after {
+            Some(_) => row.into_record(),
+            None => Record::new(Some(row.key.into()), None),
+        };
+        for partition in partitions {
+            // Use the current time: with its old timestamp, retention could delete the record
+            // immediately.
+            writer.add(Record {
+                partition,
+                timestamp_ms: -1,
+                ..record.clone()
+            })?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,289 @@
+//! Plans the keys of the chosen writes in the order of their bytes. Each pass over the records
+//! replays as many of the next keys as fit in memory.
+
+use std::collections::BTreeMap;
+
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_client::record::brief::quoted;
+use ottla_client::value_codec::ValueCodec;
+use ottla_state::topic::{Entry, Pages, RecordPosition};
+use ottla_state::{Brokers, Offsets};
+
+use super::choice::Choice;
+use super::merge::Side;
+use super::period::Records;
+use super::replay::{Correction, Replay, Skipped};
+use crate::version::Version;
+
+const MEMORY_BYTES_MAX: usize = 256 << 20;
+/// The approximate memory for a key, without its bytes and its records.
+const KEY_BYTES: usize = 400;
+
+/// The plan for one key.
+pub(super) struct KeyPlan {
+    pub(super) key: Vec<u8>,
+    /// The key as JSON, if it has a schema.
+    pub(super) decoded_key: Option<String>,
+    /// Consumers read partitions in any order, so each one that has the key gets the record.
+    pub(super) partitions: Vec<i32>,
+    pub(super) correction: Correction,
+    pub(super) notes: Notes,
+}
+
+/// What a replay has met among the records of a key.
+#[derive(Default)]
+pub(super) struct Notes {
+    /// The number of chosen writes.
+    pub(super) writes: u64,
+    /// The chosen writes, if the topic has transactions.
+    pub(super) skipped: Vec<(RecordPosition, Skipped)>,
+    pub(super) has_undecided: bool,
+    pub(super) has_undecodable: bool,
+    /// A later write has deleted the key, or retention has.
+    pub(super) is_gone: bool,
+}
+
+#[derive(Default)]
+struct Slot {
+    replay: Replay,
+    notes: Notes,
+    /// Set for a key that is in several partitions.
+    partitions: Vec<i32>,
+    /// The records of such a key, with their append times. They are replayed when all are read.
+    buffered: Vec<(i64, Version)>,
+    buffered_bytes: usize,
+}
+
+impl Slot {
+    fn size_bytes(&self) -> usize {
+        self.replay.size_bytes() + self.buffered_bytes + size_of_val(&self.notes.skipped[..])
+    }
+}
+
+/// The keys of one pass.
+#[derive(Default)]
+struct Slots {
+    by_key: BTreeMap<Vec<u8>, Box<Slot>>,
+    size_bytes: usize,
+    /// The first key that is left to the next pass.
+    end: Option<Vec<u8>>,
+}
+
+impl Slots {
+    fn get(&mut self, key: Option<&[u8]>) -> Option<&mut Slot> {
+        self.by_key.get_mut(key?).map(Box::as_mut)
+    }
+
+    fn shrink_to(&mut self, memory_bytes: usize) {
+        while self.size_bytes > memory_bytes
+            && self.by_key.len() > 1
+            && let Some((key, slot)) = self.by_key.pop_last()
+        {
+            self.size_bytes -= KEY_BYTES + key.len() + slot.size_bytes();
+            self.end = Some(key);
+        }
+    }
+}
+
+pub(super) struct Passes<'a> {
+    pub(super) records: &'a Records,
+    pub(super) chosen: Vec<Offsets>,
+    pub(super) choice: &'a Choice,
+    pub(super) side: Side,
+}
+
+pub(super) struct Pass {
+    pub(super) plans: Vec<KeyPlan>,
+    /// The first key of the next pass.
+    pub(super) next: Option<Vec<u8>>,
+    /// The number of all chosen records without a key.
+    pub(super) keyless: u64,
+}
+
+fn has(sets: &[Offsets], position: RecordPosition) -> bool {
+    sets[position.partition as usize].contains(position.offset)
+}
+
+impl Passes<'_> {
+    /// Plans the keys from `first` on.
+    pub(super) fn pass(
+        &self,
+        brokers: &mut dyn Brokers,
+        codec: &mut dyn ValueCodec,
+        first: &[u8],
+    ) -> Outcome<Pass> {
+        let memory_bytes = brokers.memory_bytes().min(MEMORY_BYTES_MAX);
+        let latest = &self.records.latest;
+        let keys_of = |offsets: &[Offsets]| Pages::of(&latest.cut, offsets).keys_only();
+        let mut slots = Slots::default();
+        let mut keyless = 0;
+        keys_of(&self.chosen).visit(brokers, |_, record| {
+            keyless += u64::from(record.key().is_none());
+            if let Some(key) = record.key()
+                && key >= first
+                && key.starts_with(&self.choice.prefix)
+                && slots.end.as_deref().is_none_or(|end| key < end)
+            {
+                slots.by_key.entry(key.to_vec()).or_insert_with(|| {
+                    slots.size_bytes += KEY_BYTES + key.len();
+                    Box::default()
+                });
+                // The records take most of the memory.
+                slots.shrink_to(memory_bytes / 3);
+            }
+        })?;
+        if !slots.by_key.is_empty() {
+            latest
+                .scattered()
+                .keys_only()
+                .visit(brokers, |position, record| {
+                    if let Some(slot) = slots.get(record.key()) {
+                        slot.partitions.push(position.partition);
+                    }
+                })?;
+            keys_of(&self.records.undecided()).visit(brokers, |_, record| {
+                if let Some(slot) = slots.get(record.key()) {
+                    slot.notes.has_undecided = true;
+                }
+            })?;
+            self.read(brokers, codec, &mut slots, memory_bytes)?;
+            self.read_append_times(brokers, &mut slots)?;
+        }
+        let plans = slots
+            .by_key
+            .into_iter()
+            .map(|(key, slot)| self.plan(key, *slot, codec));
+        Ok(Pass {
+            plans: plans.collect(),
+            next: slots.end,
+            keyless,
+        })
+    }
+
+    fn read(
+        &self,
+        brokers: &mut dyn Brokers,
+        codec: &mut dyn ValueCodec,
+        slots: &mut Slots,
+        memory_bytes: usize,
+    ) -> Outcome {
+        let cut = &self.records.latest.cut;
+        let mut pages = Pages::of(cut, &self.records.replayed);
+        while let Some(page) = pages.next(brokers)? {
+            page.each(|record| {
+                let Some(slot) = slots.get(record.key()) else {
+                    return Ok(());
+                };
+                let entry = Entry {
+                    partition: page.partition,
+                    record: record.to_owned(),
+                };
+                let version = Version::of(entry, &cut.topic, codec)?;
+                let before = slot.size_bytes();
+                if slot.partitions.is_empty() {
+                    self.replay(slot, version);
+                } else {
+                    slot.buffered_bytes += version.size_bytes();
+                    slot.buffered.push((i64::MIN, version));
+                }
+                let after = slot.size_bytes();
+                if after - slot.replay.size_bytes() > memory_bytes {
+                    let key = quoted(record.key().unwrap_or_default());
+                    let what = format!("the records of key {key} do not fit in memory");
+                    return Err(
+                        Error::new(Reason::StateRebuildFailed, ErrorKind::Other, what)
+                            .hint("leave the key out with a condition such as key!=NAME"),
+                    );
+                }
+                slots.size_bytes = slots.size_bytes - before + after;
+                slots.shrink_to(memory_bytes);
+                Ok(())
+            })?;
+        }
+        Ok(())
+    }
+
+    fn replay(&self, slot: &mut Slot, version: Version) {
+        let position = version.position();
+        let notes = &mut slot.notes;
+        notes.has_undecodable |= version.is_undecodable;
+        if has(&self.records.initial, position) {
+            slot.replay = Replay::from(version);
+            return;
+        }
+        let is_deletion = version.json.is_none();
+        let fields = has(&self.chosen, position).then_some(&self.choice.fields[..]);
+        let skipped = slot.replay.add(version, fields);
+        notes.is_gone = is_deletion && skipped == Skipped::Nothing && notes.writes > 0;
+        if skipped != Skipped::Nothing {
+            notes.writes += 1;
+            if self.records.latest.cut.may_have_open_transactions {
+                notes.skipped.push((position, skipped));
+            }
+        }
+    }
+
+    fn read_append_times(&self, brokers: &mut dyn Brokers, slots: &mut Slots) -> Outcome {
+        let mut offsets = vec![Offsets::default(); self.chosen.len()];
+        for (_, version) in slots.by_key.values().flat_map(|slot| &slot.buffered) {
+            let RecordPosition { partition, offset } = version.position();
+            offsets[partition as usize].insert(offset);
+        }
+        let mut untimed: u64 = offsets.iter().map(Offsets::len).sum();
+        let keys = Pages::of(&self.records.latest.cut, &offsets).keys_only();
+        keys.visit(brokers, |position, record| {
+            if let Some(Slot { buffered, .. }) = slots.get(record.key())
+                && let Ok(at) = buffered.binary_search_by_key(&position, |it| it.1.position())
+            {
+                // Timestamps that substitute for append times may go backwards in a partition.
+                let before = buffered[..at].last();
+                let before = before.filter(|it| it.1.entry.partition == position.partition);
+                buffered[at].0 = before.map_or(i64::MIN, |it| it.0).max(record.timestamp);
+                untimed -= 1;
+            }
+        })?;
+        if untimed > 0 {
+            let what = "compaction has removed records of the period while they were read";
+            return Err(Error::new(
+                Reason::CutOutsideWindow,
+                ErrorKind::NotFound,
+                what,
+            ));
+        }
+        Ok(())
+    }
+
+    fn plan(&self, key: Vec<u8>, mut slot: Slot, codec: &mut dyn ValueCodec) -> KeyPlan {
+        slot.buffered.sort_by_key(|(time_ms, _)| *time_ms);
+        for (_, version) in std::mem::take(&mut slot.buffered) {
+            self.replay(&mut slot, version);
+        }
+        let mut plan = KeyPlan {
+            key,
+            decoded_key: None,
+            partitions: slot.partitions,
+            correction: Correction::default(),
+            notes: slot.notes,
+        };
+        let latest = &self.records.latest;
+        // The replay ends elsewhere if a record from before the period hides all its records.
+        let last = slot.replay.last.as_ref();
+        let Some(last) = last.filter(|it| it.json.is_none() || latest.has(it.position())) else {
+            return plan;
+        };
+        let RecordPosition { partition, offset } = last.position();
+        if offset < self.records.log_starts[partition as usize] {
+            plan.notes.is_gone = true;
+            return plan;
+        }
+        if plan.partitions.is_empty() {
+            plan.partitions.push(partition);
+        }
+        let topic = &latest.cut.topic;
+        plan.correction = slot.replay.finish(self.side, topic, codec);
+        let mut only_key = last.entry.clone();
+        only_key.record.value = None;
+        plan.decoded_key = codec.decoded(topic, &only_key).key.map(|json| json.text);
+        plan
+    }
+}

@@ -1,0 +1,268 @@
+//! Replays the records of one key without the chosen writes.
+//!
+//! A chosen write is skipped, and every other write is merged in as a change of fields. The replay
+//! runs twice side by side, once for each [`Side`] of a conflict. The two results differ exactly in
+//! the fields that are conflicts. An earlier undo is an ordinary write that agrees with the result,
+//! so a second run finds nothing to do.
+
+use std::borrow::Cow;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use ottla_client::record::Record;
+use ottla_client::row;
+use ottla_client::value_codec::ValueCodec;
+use ottla_protocol::schema_id::Part;
+
+use super::choice::FieldPath;
+use super::merge::{Side, merge, without_change};
+use crate::json::{Object, differences, is_same};
+use crate::version::Version;
+
+type Value = Option<Bytes>;
+
+/// What an undo does to one field, or to a whole value.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct FieldChange {
+    pub action: Action,
+    /// The path of the field. It is empty for the whole value.
+    pub field: String,
+    pub now: Option<Vec<u8>>,
+    pub earlier: Option<Vec<u8>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Action {
+    /// The field gets its earlier value.
+    Undo,
+    /// The field was changed again, and keeps that value.
+    Conflict,
+    /// The field was changed again, and gets its earlier value all the same.
+    Overwrite,
+    /// The value with the earlier field cannot be encoded, so the key is left alone.
+    Impossible,
+}
+
+impl Action {
+    pub fn name(self) -> &'static str {
+        match self {
+            Action::Undo => "undo",
+            Action::Conflict => "conflict",
+            Action::Overwrite => "overwrite",
+            Action::Impossible => "impossible",
+        }
+    }
+}
+
+/// How much of a write's change is left out of the replay.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Skipped {
+    Nothing,
+    Part,
+    All,
+}
+
+#[derive(Default)]
+pub(super) struct Replay {
+    pub(super) last: Option<Rc<Version>>,
+    /// The last record that is not undone. The result gets its schema and its headers.
+    last_kept: Option<Rc<Version>>,
+    /// The last record that carried no undone change.
+    last_clean: Option<Rc<Version>>,
+    /// The results for [`Side::Later`] and for [`Side::Earlier`].
+    later: Value,
+    earlier: Value,
+    /// The value of the last chosen write, and `earlier` at that time.
+    last_chosen: Option<[Value; 2]>,
+}
+
+/// The result for one key.
+#[derive(Default)]
+pub(super) struct Correction {
+    pub(super) changes: Vec<FieldChange>,
+    /// The record to append, or the reason why it cannot be built.
+    pub(super) record: Option<Result<Record, String>>,
+}
+
+fn merged([old, new, earlier]: [&Value; 3], side: Side) -> Value {
+    match merge([old, new, earlier].map(Option::as_deref), side, 0)? {
+        Cow::Owned(json) => Some(json.into()),
+        Cow::Borrowed(json) if Some(json) == new.as_deref() => new.clone(),
+        Cow::Borrowed(_) => earlier.clone(),
+    }
+}
+
+impl Replay {
+    /// Begins with the key's record at the start of the period.
+    pub(super) fn from(version: Version) -> Replay {
+        let version = Rc::new(version);
+        Replay {
+            later: version.json.clone(),
+            earlier: version.json.clone(),
+            last_kept: Some(Rc::clone(&version)),
+            last_clean: Some(Rc::clone(&version)),
+            last: Some(version),
+            last_chosen: None,
+        }
+    }
+
+    /// Adds the next record. A chosen one comes with the fields to undo, where none means all.
+    pub(super) fn add(&mut self, version: Version, chosen: Option<&[FieldPath]>) -> Skipped {
+        let old = self.last.as_ref().and_then(|last| last.json.clone());
+        let mut new = version.json.clone();
+        for FieldPath(path) in chosen.unwrap_or_default() {
+            let json = without_change([old.as_deref(), new.as_deref()], path, 0);
+            new = json.map(|json| json.into_owned().into());
+        }
+        let skipped = match chosen {
+            Some([]) => Skipped::All,
+            _ if new == version.json => Skipped::Nothing,
+            _ if is_same(old.as_deref(), new.as_deref(), 0) => Skipped::All,
+            _ => Skipped::Part,
+        };
+        // A deletion that is not undone is final, because it may have erased personal data.
+        if skipped == Skipped::Nothing && new.is_none() {
+            *self = Replay::from(version);
+            return skipped;
+        }
+        let version = Rc::new(version);
+        // A period that ends at the present includes the record of an earlier run.
+        let is_written = |result: &Value| is_same(result.as_deref(), version.json.as_deref(), 0);
+        if skipped != Skipped::Nothing
+            && let Some(earlier) = self.earlier_result()
+            && (is_written(&self.later) || earlier != self.later && is_written(&earlier))
+        {
+            self.last = Some(version);
+            return Skipped::All;
+        }
+        if skipped != Skipped::All {
+            self.later = merged([&old, &new, &self.later], Side::Later);
+            self.earlier = merged([&old, &new, &self.earlier], Side::Earlier);
+            self.last_kept = Some(Rc::clone(&version));
+            if self.earlier == version.json {
+                self.last_clean = Some(Rc::clone(&version));
+            }
+        }
+        if skipped != Skipped::Nothing {
+            self.last_chosen = Some([version.json.clone(), self.earlier.clone()]);
+        }
+        self.last = Some(version);
+        skipped
+    }
+
+    /// Returns an upper estimate of the size in memory.
+    pub(super) fn size_bytes(&self) -> usize {
+        let versions = [&self.last, &self.last_kept, &self.last_clean]
+            .into_iter()
+            .flatten();
+        let values = [&self.later, &self.earlier].into_iter();
+        let values = values.chain(self.last_chosen.iter().flatten()).flatten();
+        versions
+            .map(|it| it.size_bytes())
+            .chain(values.map(Bytes::len))
+            .sum()
+    }
+
+    /// Returns the result for [`Side::Earlier`], if any write was chosen.
+    fn earlier_result(&self) -> Option<Value> {
+        // A writer with a stale copy can bring a faulty value back after it was corrected. That is
+        // a conflict, so that the user hears of it.
+        let [faulty, then] = self.last_chosen.as_ref()?;
+        Some(merged([faulty, &self.earlier, then], Side::Later))
+    }
+
+    pub(super) fn finish(&self, side: Side, topic: &str, codec: &mut dyn ValueCodec) -> Correction {
+        let (Some(last), Some(earlier)) = (&self.last, self.earlier_result()) else {
+            return Correction::default();
+        };
+        let (target, of_conflicts) = match side {
+            Side::Later => (&self.later, Action::Conflict),
+            Side::Earlier => (&earlier, Action::Overwrite),
+        };
+        let mut changes = Vec::new();
+        list(Action::Undo, [&last.json, &self.later], &mut changes);
+        let mut is_changed = match side {
+            Side::Later => !changes.is_empty(),
+            Side::Earlier => !is_same(last.json.as_deref(), earlier.as_deref(), 0),
+        };
+        list(of_conflicts, [&self.later, &earlier], &mut changes);
+        changes.retain(|change| is_changed || change.action == Action::Conflict);
+        let kept = self.last_kept.as_ref();
+        if !is_changed
+            && target.is_some()
+            && let Some(kept) = kept.filter(|it| it.has_schema != last.has_schema)
+        {
+            // The write kept all fields, but wrote plain JSON into a topic with a schema.
+            let values = [last, kept].map(|it| &it.entry.record.value);
+            list(Action::Undo, values, &mut changes);
+            is_changed = true;
+        }
+        let record = is_changed.then(|| self.record(last, target, topic, codec));
+        if let Some(Err(_)) = record {
+            let planned = changes
+                .iter_mut()
+                .filter(|it| it.action != Action::Conflict);
+            planned.for_each(|change| change.action = Action::Impossible);
+        }
+        Correction { changes, record }
+    }
+
+    fn record(
+        &self,
+        last: &Version,
+        target: &Value,
+        topic: &str,
+        codec: &mut dyn ValueCodec,
+    ) -> Result<Record, String> {
+        let like = |version: &Version| row::of_entry(&version.entry).into_record();
+        let Some(target) = target.as_deref() else {
+            let mut record = Record {
+                value: None,
+                ..like(last)
+            };
+            record
+                .headers
+                .retain(|(name, _)| name == Part::Key.header().as_bytes());
+            return Ok(record);
+        };
+        let kept = self.last_kept.as_deref().unwrap_or(last);
+        let clean = self.last_clean.as_deref();
+        if kept.json.as_deref() == Some(target) {
+            return Ok(like(kept));
+        }
+        let is_object = |json| Object::parse(json, 0).is_some();
+        let is_plain = !kept.has_schema
+            && (clean.is_none_or(|it| !it.has_schema) || is_object(kept.json.as_deref()));
+        let value = match str::from_utf8(target) {
+            _ if is_plain => Ok(target.to_vec()),
+            Ok(target) if kept.has_schema => codec.encode_like(topic, &kept.entry, target),
+            _ => Err("its values have different formats".to_owned()),
+        };
+        match value {
+            Ok(value) => Ok(Record {
+                value: Some(value),
+                ..like(kept)
+            }),
+            // An earlier record may be the result, unless that loses fields which no schema shows.
+            Err(why) => {
+                let is_result = |it: &&Version| is_same(it.json.as_deref(), Some(target), 0);
+                clean
+                    .filter(|_| !kept.has_schema)
+                    .filter(is_result)
+                    .map(like)
+                    .ok_or(why)
+            }
+        }
+    }
+}
+
+fn list(action: Action, both: [&Value; 2], into: &mut Vec<FieldChange>) {
+    differences(both.map(Option::as_deref), &mut |field, [now, earlier]| {
+        into.push(FieldChange {
+            action,
+            field: field.to_owned(),
+            now: now.map(Vec::from),
+            earlier: earlier.map(Vec::from),
+        });
+    });
+}
