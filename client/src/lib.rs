@@ -36,6 +36,7 @@ pub mod stream;
 mod time;
 pub mod topics;
 pub mod users;
+pub mod value_codec;
 pub mod values;
 mod view;
 pub mod visibility;

@@ -51,7 +51,7 @@ impl Offsets {
         }
     }
 
-    pub(crate) fn count_in(&self, range: Range<i64>) -> u64 {
+    pub fn count_in(&self, range: Range<i64>) -> u64 {
         self.0
             .range_cardinality(range.start as u64..range.end as u64)
     }

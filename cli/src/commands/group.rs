@@ -9,7 +9,7 @@ mod delete;
 mod describe;
 pub(super) mod list;
 mod members;
-pub(super) mod past;
+mod past;
 mod rebalance;
 mod remove_member;
 pub(super) mod seek;

@@ -1,6 +1,8 @@
 //! Buffers records and produces them to a topic a few megabytes at a time. The first record that
 //! fails aborts the write.
 
+use std::borrow::Cow;
+
 use ottla_client::error::{Error, Outcome};
 use ottla_client::producer::{DeliveryResult, Producer};
 use ottla_client::record::Record;
@@ -12,7 +14,7 @@ const PORTION_BYTES: usize = 4 << 20;
 
 pub struct Writer<'a> {
     pub producer: Producer,
-    topic: &'a str,
+    topic: Cow<'a, str>,
     waiting: Vec<Record>,
     waiting_bytes: usize,
     /// The positions of the written records. The list grows until the caller clears it.
@@ -23,11 +25,19 @@ impl<'a> Writer<'a> {
     pub fn new(producer: Producer, topic: &'a str) -> Self {
         Writer {
             producer,
-            topic,
+            topic: topic.into(),
             waiting: Vec::new(),
             waiting_bytes: 0,
             stored: Vec::new(),
         }
+    }
+
+    pub(crate) fn switch_to(&mut self, topic: &str) -> Outcome {
+        if self.topic != topic {
+            self.flush()?;
+            self.topic = topic.to_owned().into();
+        }
+        Ok(())
     }
 
     pub fn add(&mut self, record: Record) -> Outcome {
@@ -43,7 +53,7 @@ impl<'a> Writer<'a> {
         if std::mem::take(&mut self.waiting_bytes) == 0 {
             return Ok(());
         }
-        let delivery_results = self.producer.send(self.topic, &self.waiting)?;
+        let delivery_results = self.producer.send(&self.topic, &self.waiting)?;
         for (record, delivery_result) in self.waiting.drain(..).zip(delivery_results) {
             match delivery_result {
                 DeliveryResult::Stored { partition, offset } => {

@@ -68,6 +68,11 @@ reasons! {
     EventsRemoved = "E1706",
     InvalidEvent = "E1707",
     InvalidCut = "E1720",
+    KeyAbsent = "E1721",
+    PositionLost = "E1728",
+    TransactionOpen = "E1729",
+    KeyWrittenSincePlan = "E1760",
+    PlanChanged = "E1761",
     // Mirrors.
     SourceBatchCorrupt = "E2001",
     SourceFormatTooOld = "E2002",

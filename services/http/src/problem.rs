@@ -26,7 +26,7 @@ pub(crate) struct Problem {
     title: &'static str,
     pub(crate) status: u16,
     /// A stable error id. `ottla error ID` explains it.
-    id: &'static str,
+    pub(crate) id: &'static str,
     /// What went wrong, and why.
     pub(crate) detail: Box<str>,
     /// What to do next.
@@ -208,6 +208,17 @@ fn status_and_hint(error: &Error) -> (StatusCode, &'static str) {
             "GET /state/{topic}/keys/{key}/history shows the record; choose an earlier cut or \
              other keys",
         ),
+        _ if error.reason == Reason::CutOutsideWindow => (
+            S::GONE,
+            "GET /state/{topic}/window shows the available cuts",
+        ),
+        _ if error.reason == Reason::KeyAbsent => {
+            (S::NOT_FOUND, "GET /state/{topic} lists the keys")
+        }
+        _ if error.reason == Reason::KeyWrittenSincePlan => {
+            (S::CONFLICT, "try again, if necessary with fewer keys")
+        }
+        _ if error.reason == Reason::PlanChanged => (S::CONFLICT, "preview the undo again"),
         _ if error.reason == Reason::TooFewPartitions => (S::CONFLICT, "add partitions first"),
         (E::POLICY_VIOLATION, _) => (
             S::CONFLICT,

@@ -279,6 +279,15 @@ impl Schema {
         }
     }
 
+    /// Encodes a changed version of the payload `like`. It fails if `like` has content that its
+    /// JSON does not show, as Protobuf's unknown fields are.
+    pub fn encode_like(&self, like: &[u8], json: &str) -> Result<Vec<u8>, Invalid> {
+        match &self.0 {
+            Parsed::Protobuf(one) => one.encode_like(like, json),
+            _ => self.encode(json, None),
+        }
+    }
+
     /// Encodes JSON as the bytes that follow the schema id. For Protobuf, `message` selects the
     /// message, and defaults to the first one.
     pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, Invalid> {

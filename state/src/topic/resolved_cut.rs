@@ -170,6 +170,19 @@ impl ResolvedCut {
         }
     }
 
+    /// Returns this cut as if retention had removed nothing since an earlier one.
+    #[must_use]
+    pub fn with_starts_of(&self, earlier: &ResolvedCut) -> ResolvedCut {
+        let mut bases = self.bases.to_vec();
+        for (basis, earlier) in bases.iter_mut().zip(&*earlier.bases) {
+            basis.start = basis.start.min(earlier.start);
+        }
+        ResolvedCut {
+            bases: bases.into(),
+            ..self.clone()
+        }
+    }
+
     pub fn offsets(&self) -> Cut {
         Cut(self.bases.iter().map(|basis| basis.end).collect())
     }

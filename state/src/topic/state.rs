@@ -157,6 +157,11 @@ impl State {
         &self.values[partition as usize]
     }
 
+    /// Returns the tombstones that are the last record of their key in a partition.
+    pub fn tombstones(&self, partition: i32) -> &Offsets {
+        &self.tombstones[partition as usize]
+    }
+
     /// Returns the offsets from which a consumer must continue to miss no record. They are before
     /// the cut in partitions with transactions that are open at the cut.
     pub fn resume(&self) -> Cut {

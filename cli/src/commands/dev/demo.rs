@@ -110,7 +110,7 @@ fn try_start(bootstrap: Vec<String>, registry_urls: &[String], replicas: i16) ->
     notice!(
         "  Demo     a shop writes {ORDERS} and {ACCOUNTS}. In 10 s a faulty job sets credit limits to 0:"
     );
-    notice!("           find it on the State tab of {ACCOUNTS} in the console, and revert it");
+    notice!("           find it on the State tab of {ACCOUNTS} in the console, and undo it");
     Ok(())
 }
 
@@ -241,7 +241,7 @@ impl Shop {
     }
 
     /// Changes accounts, or opens them. It reads them from the topic's state, so that the shop goes
-    /// on from what a user has reverted or written.
+    /// on from what a user has undone or written.
     fn update_accounts(
         &mut self,
         numbers: impl IntoIterator<Item = u32>,

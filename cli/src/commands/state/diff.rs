@@ -58,7 +58,9 @@ pub(super) fn run(args: &DiffArgs, client: &ClientArgs) -> Outcome {
     };
     let from = session.state(&from, &prefix)?;
     let to = session.state(&to, &prefix)?;
-    let diff = between(&mut session, &from, &to)?;
+    session.doing = "comparing";
+    let diff = session.ask(|brokers| Diff::between(brokers, &from, &to))?;
+    print_counts(&diff, &from, &to);
     if !args.count {
         let decoder = || {
             args.decode
@@ -93,10 +95,7 @@ impl Decoders {
     }
 }
 
-/// Computes the diff between two states, and prints the counts to standard error.
-pub(super) fn between(session: &mut Session, from: &State, to: &State) -> Outcome<Diff> {
-    session.doing = "comparing";
-    let diff = session.ask(|brokers| Diff::between(brokers, from, to))?;
+pub(super) fn print_counts(diff: &Diff, from: &State, to: &State) {
     let Diff {
         added,
         changed,
@@ -106,10 +105,9 @@ pub(super) fn between(session: &mut Session, from: &State, to: &State) -> Outcom
     let cuts = format!("from {} to {}", shown(&from.cut), shown(&to.cut));
     notice!("{added} added, {changed} changed, {removed} removed {cuts}");
     print_skipped(to);
-    Ok(diff)
 }
 
-pub(super) fn print(
+fn print(
     session: &mut Session,
     mut diff: Diff,
     topic: &str,

@@ -60,7 +60,7 @@ impl Printer {
         Printer::new(format, &["change", "key", "field", "before", "after"])
     }
 
-    fn new(format: OutputFormat, names: &[&str]) -> Printer {
+    pub(super) fn new(format: OutputFormat, names: &[&str]) -> Printer {
         let text = match format {
             OutputFormat::Csv => (names.join(",") + "\n").into_bytes(),
             _ => Vec::new(),
@@ -166,11 +166,26 @@ impl Printer {
             old,
             new,
         ];
+        self.cells(&cells);
+    }
+
+    fn cells(&mut self, cells: &[Option<&[u8]>]) {
         if self.format == OutputFormat::Csv {
-            return csv::put_line(&cells, &mut self.text);
+            return csv::put_line(cells, &mut self.text);
         }
-        let cells = cells.map(|cell| brief(cell.unwrap_or(b"-")));
-        self.columns.row(cells.into(), &mut self.text);
+        let cells = cells.iter().map(|cell| brief(cell.unwrap_or(b"-")));
+        self.columns.row(cells.collect(), &mut self.text);
+    }
+
+    /// Prints `json` as a line, or else the cells.
+    pub(super) fn line(&mut self, json: &impl Serialize, cells: &[Option<&[u8]>]) -> Outcome {
+        if matches!(self.format, OutputFormat::Json | OutputFormat::Ndjson) {
+            put_json(json, &mut self.text);
+            self.text.push(b'\n');
+        } else {
+            self.cells(cells);
+        }
+        self.write_from(PIECE_BYTES)
     }
 
     pub(super) fn finish(mut self) -> Outcome {
@@ -195,7 +210,7 @@ impl Printer {
     }
 }
 
-fn listed<'a>(headers: impl Headers<'a>) -> String {
+pub(super) fn listed<'a>(headers: impl Headers<'a>) -> String {
     let pairs = headers.map(|(key, value)| match value {
         Some(value) => format!("{}={}", brief(key), brief(value)),
         None => brief(key),

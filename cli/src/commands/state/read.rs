@@ -26,7 +26,7 @@ use crate::registry::decoding::{ColumnSchemas, DecodeArgs};
 use crate::registry::encoding::KeySchemaArgs;
 
 #[derive(Debug, Args)]
-struct KeyArgs {
+pub(super) struct KeyArgs {
     #[command(flatten)]
     state: StateArgs,
     /// The key
@@ -44,7 +44,10 @@ struct KeyArgs {
 impl KeyArgs {
     /// Opens the session and resolves the cut. Also returns the key's bytes, encoded with each
     /// version of its schema.
-    fn open(&self, client: &ClientArgs) -> Outcome<(Session, ResolvedCut, Vec<Vec<u8>>)> {
+    pub(super) fn open(
+        &self,
+        client: &ClientArgs,
+    ) -> Outcome<(Session, ResolvedCut, Vec<Vec<u8>>)> {
         let typed = decoded(&self.key, self.base64)?;
         let (mut session, cut) = Session::reading_at(&self.archive, &self.state, client)?;
         let encoders = self.schema.encoders(client, || session.schemas(client))?;
@@ -62,7 +65,7 @@ impl KeyArgs {
 
 /// Returns the distinct encodings of the key. If the key fits none of the schemas, fails with the
 /// error from the first schema.
-fn key_encodings(
+pub(super) fn key_encodings(
     encoders: &[Encoder],
     json: &[u8],
     encode: fn(&Encoder, &[u8]) -> Result<Vec<u8>, String>,
@@ -81,7 +84,7 @@ fn key_encodings(
     }
 }
 
-fn slices(keys: &[Vec<u8>]) -> Vec<&[u8]> {
+pub(super) fn slices(keys: &[Vec<u8>]) -> Vec<&[u8]> {
     keys.iter().map(Vec::as_slice).collect()
 }
 

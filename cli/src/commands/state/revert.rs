@@ -1,18 +1,13 @@
-//! `ottla state revert`: appends, in one transaction, the records that make the latest state equal
-//! to an earlier one. Other producers are not blocked, so the keys that they wrote concurrently are
-//! reported.
+//! `ottla state revert`: its arguments, its plan, and the keys that others wrote while it ran.
 
 use clap::Args;
-use ottla_admin::concurrent_writes;
-use ottla_admin::revert::{self, TRANSACTION_MS, Undo, check_partitions};
-use ottla_admin::writer::Writer;
-use ottla_client::cluster::transactions::Transactions;
+use ottla_admin::corrections::revert::{Keys, Revert};
+use ottla_admin::corrections::{Committed, Transaction, warning_if_uncompacted};
 use ottla_client::cut;
 use ottla_client::error::Reason;
-use ottla_client::producer::Producer;
 use ottla_client::record::brief::brief;
 use ottla_state::At;
-use ottla_state::topic::{Diff, RecordPosition, ResolvedCut, State};
+use ottla_state::topic::ResolvedCut;
 
 use super::diff::Decoders;
 use super::printer::Printer;
@@ -74,74 +69,63 @@ pub(super) fn run(args: &RevertArgs, client: &ClientArgs) -> Outcome {
         return rewind::run(args, &at, client);
     };
     let mut session = Session::reading(&args.archive, client)?;
-    let then = earlier_cut(&mut session, topic, &at)?;
+    let then = session.resolve_cut(topic, &at).map_err(without_partial)?;
     let wanted = session.state(&then, &prefix)?;
-    let id = revert::transactional_id(topic);
-    let begin = || -> Outcome<_> {
-        Ok(Producer::transactional(
-            client.connect()?,
-            &id,
-            TRANSACTION_MS,
-        )?)
-    };
-    let producer = args.yes.then(begin).transpose()?;
+    let mut transaction = args
+        .yes
+        .then(|| args.write.begin(topic, client))
+        .transpose()?;
     let now = session.live_cut(topic, &At::Latest, client)?;
-    check_partitions(&then, &now)?;
     let latest = session.state(&now, &prefix)?;
-    let diff = diff::between(&mut session, &latest, &wanted)?;
-    let keys = diff.added + diff.changed + diff.removed;
-    if keys == 0 {
+    session.doing = "comparing";
+    let keys = Keys::new(prefix, None);
+    let mut revert = session.run(|brokers| Revert::plan(brokers, latest, &wanted, keys))?;
+    diff::print_counts(&revert.diff, &revert.latest, &wanted);
+    if revert.differing() == 0 {
         log_notice("nothing to revert: the latest state already equals the requested state");
         return Ok(());
     }
     warn(&mut session, topic, client)?;
     let decode = DecodeArgs::default();
     let of_then = decode.decoder_with(false, client, || session.schemas(client));
-    let decoder = Decoders([decode.decoder(client), of_then]);
-    let Some(producer) = producer else {
-        diff::print(&mut session, diff, topic, decoder, client.output)?;
-        notice!(
-            "nothing was written; --at {} --yes makes these changes",
-            cut::name(&then)
-        );
+    let mut decoders = Decoders([decode.decoder(client), of_then]);
+    if args.yes {
+        session.catch_interrupt()?;
+        session.doing = "appending";
+    }
+    let mut printer = Printer::of_changes(client.output);
+    while let Some(change) = session.run(|brokers| revert.next(brokers, transaction.as_mut()))? {
+        printer.change(&change, &decoders.sides(topic, &change))?;
+    }
+    printer.finish()?;
+    let Some(transaction) = transaction else {
+        let then = cut::name(&then);
+        notice!("nothing was written; --at {then} --yes makes these changes");
         return Ok(());
     };
-    session.catch_interrupt()?;
-    let mut writer = args.write.writer(producer, topic);
-    let printer = Printer::of_changes(client.output);
-    let sent = send(&mut session, &latest, diff, &mut writer, printer, decoder);
-    let ended = writer.producer.end_transaction(sent.is_ok());
-    sent.inspect_err(|_| log_notice("the transaction was aborted: the state is unchanged"))?;
-    ended.inspect_err(|_| {
-        log_notice(
-            "the commit was not confirmed; run the revert again to see whether changes remain",
-        )
-    })?;
-    print_summary(args, keys, &then, &now);
-    // InitProducerId succeeds only after all transaction markers are written, so this call ensures
-    // that the next command sees the reverted state.
-    Transactions::start(session.cluster(client)?, &id, TRANSACTION_MS)?;
-    report_concurrent_writes(client, &latest, &prefix, writer.stored)
+    let committed = commit(transaction)?;
+    print_summary(args, revert.differing(), &then, &now);
+    committed.await_markers(session.cluster(client)?)?;
+    report_concurrent_writes(revert, client)
 }
 
-/// Resolves the cut to go back to. The usual hint for a cut outside the window suggests
-/// `--partial`, which a revert refuses.
-pub(super) fn earlier_cut(session: &mut Session, topic: &str, at: &At) -> Outcome<ResolvedCut> {
-    session.resolve_cut(topic, at).map_err(|fault| {
-        if fault.id != Reason::CutOutsideWindow.id() {
-            return fault;
-        }
-        fault.hint("`ottla state window TOPIC` shows the range of available cuts")
-    })
+pub(super) fn commit(transaction: Transaction) -> Outcome<Committed> {
+    let notice =
+        "the commit was not confirmed; run the command again to see whether changes remain";
+    Ok(transaction.commit().inspect_err(|_| log_notice(notice))?)
 }
 
-pub(super) fn report_concurrent_writes(
-    client: &ClientArgs,
-    before: &State,
-    prefix: &[u8],
-    ours: Vec<RecordPosition>,
-) -> Outcome {
-    let keys = concurrent_writes::find(client.connect()?, before, prefix, |_| true, ours)?;
+/// The usual hint for a cut outside the window suggests `--partial`, which a correction refuses.
+pub(super) fn without_partial(fault: Fault) -> Fault {
+    let suggests_it = (fault.hint.as_ref()).is_some_and(|hint| hint.starts_with("--partial"));
+    if fault.id == Reason::CutOutsideWindow.id() && suggests_it {
+        return fault.hint("`ottla state window TOPIC` shows the range of available cuts");
+    }
+    fault
+}
+
+pub(super) fn report_concurrent_writes(revert: Revert, client: &ClientArgs) -> Outcome {
+    let keys = revert.concurrent_writes(client.connect()?)?;
     if keys.is_empty() {
         return Ok(());
     }
@@ -161,15 +145,9 @@ pub(super) fn report_concurrent_writes(
     Err(Fault::new("E1726", Exit::Partial, what))
 }
 
-pub(super) fn warn(session: &mut Session, topic: &str, client: &ClientArgs) -> Outcome {
-    let policy = session
-        .cluster(client)?
-        .topic_config(topic, "cleanup.policy");
-    if policy.is_some_and(|policy| !policy.contains("compact")) {
-        notice!(
-            "warning: \"{topic}\" is not compacted. If its records are events, consumers will \
-             treat the old records and the tombstones that a revert appends as new events"
-        );
+fn warn(session: &mut Session, topic: &str, client: &ClientArgs) -> Outcome {
+    if let Some(warning) = warning_if_uncompacted(session.cluster(client)?, topic) {
+        notice!("warning: {warning}");
     }
     if session.is_from_other_cluster(client)? {
         log_notice(
@@ -191,23 +169,4 @@ fn print_summary(args: &RevertArgs, keys: u64, then: &ResolvedCut, now: &Resolve
         "the same command with --at {}{but} undoes it",
         cut::name(now)
     );
-}
-
-fn send(
-    session: &mut Session,
-    latest: &State,
-    mut diff: Diff,
-    writer: &mut Writer<'_>,
-    mut printer: Printer,
-    mut decoder: Decoders,
-) -> Outcome {
-    let mut undo = session.ask(|brokers| Undo::new(brokers, latest))?;
-    session.doing = "appending";
-    while let Some(change) = session.ask(|brokers| diff.next(brokers))? {
-        let decoded = decoder.sides(&latest.cut.topic, &change);
-        printer.change(&change, &decoded)?;
-        undo.write(&change, writer)?;
-    }
-    printer.finish()?;
-    Ok(writer.flush()?)
 }

@@ -34,16 +34,36 @@ pub(super) struct SelectArgs {
 
 impl SelectArgs {
     pub(super) fn parse(&self, from: &ArchiveArgs) -> Outcome<Selection> {
-        let filter = Filter::of_conditions(&self.conditions).map_err(|why| {
-            let hint =
-                "put each condition in quotes, as in --where 'amount>100' --where 'paid=true'";
-            Fault::usage("--where is invalid").why(why).hint(hint)
-        })?;
         Ok(Selection {
             fold: self.fold.clone(),
-            filter,
+            filter: parse_conditions(&self.conditions)?,
             allows_partial: from.partial,
         })
+    }
+}
+
+pub(super) fn parse_conditions(conditions: &[String]) -> Outcome<Filter> {
+    Filter::of_conditions(conditions).map_err(|why| {
+        let hint = "put each condition in quotes, as in --where 'amount>100' --where 'paid=true'";
+        Fault::usage("--where is invalid").why(why).hint(hint)
+    })
+}
+
+#[derive(Debug, Args)]
+pub(super) struct FieldArgs {
+    /// Ask no schema registry, and treat each value that is not JSON as one field
+    #[arg(long)]
+    no_decode: bool,
+}
+
+impl FieldArgs {
+    /// Returns the decoder for a command that works with the fields of values.
+    pub(super) fn decoder(&self, session: &Session, client: &ClientArgs) -> Decoder {
+        if self.no_decode {
+            return Decoder::default();
+        }
+        let decoder = DecodeArgs::ALWAYS.decoder_with(true, client, || session.schemas(client));
+        decoder.with_defaults(true)
     }
 }
 

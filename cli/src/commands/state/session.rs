@@ -89,6 +89,11 @@ impl Session {
         Ok(self.cluster.insert(cluster))
     }
 
+    /// Returns a second client of the cluster, unless the session only reads an archive.
+    pub(super) fn another_cluster(&self) -> Option<Cluster> {
+        self.cluster.as_ref().map(Cluster::another)
+    }
+
     /// Makes Ctrl-C fail the following queries instead of ending the process, so that the command
     /// can clean up.
     pub(super) fn catch_interrupt(&mut self) -> Outcome {
@@ -123,6 +128,14 @@ impl Session {
         Ok(outcome?)
     }
 
+    /// Like [`Session::ask`], for work that has other errors too.
+    pub(super) fn run<T, E: Into<Fault>>(
+        &mut self,
+        work: impl FnOnce(&mut dyn Brokers) -> Result<T, E>,
+    ) -> Outcome<T> {
+        self.ask(|brokers| Ok(work(brokers)))?.map_err(E::into)
+    }
+
     pub(super) fn resolve_cut(&mut self, topic: &str, at: &At) -> Outcome<ResolvedCut> {
         match &self.archive {
             Some(archive) => Ok(archive.resolve_cut(topic, at).inspect(print_cut_caveats)?),
@@ -147,23 +160,8 @@ impl Session {
         } else {
             ResolvedCut::at
         };
-        let resolved = self
-            .ask(|brokers| cut(brokers, topic, at))
-            .inspect(print_cut_caveats)?;
-        if resolved.is_partial() {
-            notice!(
-                "this state is partial: records before offsets {} may have been removed, so keys \
-                 may be missing, deleted ones may be back, and values may be older",
-                resolved.complete_from
-            );
-        }
-        if resolved.is_archived {
-            log_notice(
-                "this cut is older than the state window of the brokers' logs, so it is read from \
-                 the archive",
-            );
-        }
-        Ok(resolved)
+        self.ask(|brokers| cut(brokers, topic, at))
+            .inspect(print_live_cut_caveats)
     }
 
     /// Returns the schema source for the records at cuts from [`Session::cut`].
@@ -217,6 +215,23 @@ impl Session {
                 page.and_then(|page| page.each(|record| take(page.partition, record)))
             })
         })
+    }
+}
+
+pub(super) fn print_live_cut_caveats(cut: &ResolvedCut) {
+    print_cut_caveats(cut);
+    if cut.is_partial() {
+        notice!(
+            "this state is partial: records before offsets {} may have been removed, so keys may \
+             be missing, deleted ones may be back, and values may be older",
+            cut.complete_from
+        );
+    }
+    if cut.is_archived {
+        log_notice(
+            "this cut is older than the state window of the brokers' logs, so it is read from the \
+             archive",
+        );
     }
 }
 

@@ -16,20 +16,24 @@ const MAX_INDEXES: usize = 32;
 type Show = fn(&DynamicMessage) -> Result<String, Invalid>;
 
 pub(super) fn decode(file: &FileDescriptor, payload: &[u8], show: Show) -> Result<String, Invalid> {
-    decode_indexed(file, payload, show).or_else(|why| {
+    show(&read(file, payload)?.0)
+}
+
+/// Returns the message, and the number of its bytes at the end of the payload.
+fn read(file: &FileDescriptor, payload: &[u8]) -> Result<(DynamicMessage, usize), Invalid> {
+    read_indexed(file, payload).or_else(|why| {
         // The kafkajs serializer writes no indexes, and uses the first message by default.
         let first = file.messages().next();
         let bare = first.and_then(|message| DynamicMessage::decode(message, payload).ok());
         let fitting = bare.filter(|message| message.unknown_fields().next().is_none());
-        show(&fitting.ok_or(why)?)
+        Ok((fitting.ok_or(why)?, payload.len()))
     })
 }
 
-fn decode_indexed(
+fn read_indexed(
     file: &FileDescriptor,
     mut payload: &[u8],
-    show: Show,
-) -> Result<String, Invalid> {
+) -> Result<(DynamicMessage, usize), Invalid> {
     let Some(indexes) = indexes(&mut payload) else {
         return refuse("the record does not begin with the indexes of a Protobuf message");
     };
@@ -54,7 +58,7 @@ fn decode_indexed(
             .map_or(usize::MAX, |one| one.unknown_fields().count())
     });
     match best {
-        Some(message) => show(&message?),
+        Some(message) => Ok((message?, payload.len())),
         None => refuse(format!(
             "the schema has no message at the record's indexes {indexes:?}"
         )),
@@ -94,6 +98,27 @@ pub(super) fn encode(
     name: Option<&str>,
 ) -> Result<Vec<u8>, Invalid> {
     let chosen = named(file, name)?;
+    let message = from_json(&chosen, json)?;
+    Ok([encoded_indexes(&chosen), message.encode_to_vec()].concat())
+}
+
+/// Encodes `json` as the same type of message as `like`, and with the same indexes.
+pub(super) fn encode_like(
+    file: &FileDescriptor,
+    like: &[u8],
+    json: &str,
+    show: Show,
+) -> Result<Vec<u8>, Invalid> {
+    let (old, old_bytes) = read(file, like)?;
+    let chosen = old.descriptor();
+    if from_json(&chosen, &show(&old)?)?.encoded_len() != old.encoded_len() {
+        return refuse("the record has fields that its schema lacks, and they would be lost");
+    }
+    let message = from_json(&chosen, json)?.encode_to_vec();
+    Ok([&like[..like.len() - old_bytes], &message].concat())
+}
+
+fn from_json(chosen: &MessageDescriptor, json: &str) -> Result<DynamicMessage, Invalid> {
     let mut reader = serde_json::Deserializer::from_str(json);
     let message = DynamicMessage::deserialize(chosen.clone(), &mut reader)
         .and_then(|message| reader.end().map(|()| message))
@@ -104,7 +129,7 @@ pub(super) fn encode(
             ))
         })?;
     complete(&message)?;
-    Ok([encoded_indexes(&chosen), message.encode_to_vec()].concat())
+    Ok(message)
 }
 
 pub(super) fn encoded_indexes(chosen: &MessageDescriptor) -> Vec<u8> {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use ottla_protocol::batch::CheckedBatch;
-use ottla_state::query::{Basis, Ending, MARKER_SPREAD_MS};
+use ottla_state::query::{Basis, Commit, Ending, MARKER_SPREAD_MS, Origin, PAGE_RECORDS_MAX};
 use ottla_state::{Offsets, Refusal};
 use ottla_storage::log::ended_transaction;
 
@@ -181,4 +181,53 @@ pub(super) fn times_in_states(
         })
     })?;
     Ok(times)
+}
+
+/// Returns the producers and the transactions of the first batches that have these records.
+pub(super) fn origins(
+    replica: &dyn Replica,
+    basis: &Basis,
+    offsets: &Offsets,
+) -> Result<Vec<Origin>, Refusal> {
+    let mut origins = Vec::<Origin>::new();
+    let mut open = BTreeMap::<i64, Vec<usize>>::new();
+    let mut wanted = offsets.first();
+    let Some(first) = wanted else {
+        return Ok(origins);
+    };
+    source::walk(replica, first, |batch| {
+        let header = batch.header();
+        let producer_id = header.producer_id.0;
+        let next = batch.last_offset().next().0;
+        if ended_transaction(batch).is_some() {
+            for at in open.remove(&producer_id).unwrap_or_default() {
+                origins[at].transaction = Some(Commit {
+                    producer_id,
+                    epoch: header.producer_epoch,
+                    stamp_ms: header.max_timestamp,
+                });
+            }
+        }
+        if let Some(offset) = wanted.filter(|offset| *offset < next) {
+            if offset < header.base_offset.0 {
+                return Err(Refusal::Removed);
+            }
+            if header.is_transactional() {
+                open.entry(producer_id).or_default().push(origins.len());
+            }
+            origins.push(Origin {
+                offsets: header.base_offset.0..next,
+                producer_id,
+                transaction: None,
+            });
+            let has_capacity = origins.len() < PAGE_RECORDS_MAX;
+            wanted = offsets.iter_from(next).next().filter(|_| has_capacity);
+        }
+        Ok(if open.is_empty() {
+            wanted
+        } else {
+            Some(next).filter(|next| *next < basis.end)
+        })
+    })?;
+    Ok(origins)
 }

@@ -61,7 +61,10 @@ fn check(replica: &dyn Replica, basis: &Basis, want: &Want) -> Result<(), Refusa
     }
     let kept = bounds.kept();
     let is_available = match want {
-        Want::Records { offsets, .. } | Want::Keys(offsets) | Want::Times(offsets)
+        Want::Records { offsets, .. }
+        | Want::Keys(offsets)
+        | Want::Times(offsets)
+        | Want::Origins(offsets)
             if offsets.last() >= Some(basis.end) =>
         {
             return Err(Refusal::Failed(
@@ -114,6 +117,9 @@ impl Rebuild<'_> {
                 Answer::Batches(self.page(offsets, max_bytes, *empties_values)?)
             }
             Want::Keys(offsets) => Answer::Batches(self.page_of_keys(offsets)?),
+            Want::Origins(offsets) => {
+                Answer::Origins(markers::origins(self.replica, self.basis, offsets)?)
+            }
             Want::Times(offsets) => {
                 let offsets = Vec::from_iter(offsets.iter_from(0).take(PAGE_RECORDS_MAX));
                 let times = markers::times_in_states(self.replica, self.basis, &offsets)?;

@@ -1,19 +1,15 @@
 //! Reverts keys to their values at an earlier cut, in one transaction, or shows what that would do.
 
-use std::collections::{BTreeSet, HashSet};
-use std::hash::{BuildHasher as _, RandomState};
-
+use axum::http::StatusCode;
 use axum::response::Response;
-use ottla_admin::concurrent_writes;
-use ottla_admin::revert::{self, Undo, check_partitions};
-use ottla_admin::writer::Writer;
-use ottla_client::cluster::transactions::Transactions;
+use ottla_admin::corrections::revert::{Keys, Revert};
+use ottla_admin::corrections::{Committed, Transaction, transactional_id, warning_if_uncompacted};
 use ottla_client::cut;
-use ottla_client::producer::Producer;
 use ottla_client::record::{Text, from_json};
 use ottla_client::row::{self, Changed};
+use ottla_protocol::batch::Compression;
 use ottla_security::acl::{Operation, ResourceType};
-use ottla_state::topic::{Change, Diff, ResolvedCut, State};
+use ottla_state::topic::ResolvedCut;
 use ottla_state::{At, Brokers};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -22,14 +18,15 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use crate::change;
 use crate::decode::{Decode, decoder};
+use crate::field_changes::WithFields;
 use crate::input::Path;
 use crate::problem::{Answer, Problem};
 use crate::rebuilds::{Rebuild, Step};
 use crate::session::UserSession;
 use crate::state::{CLIENT_ID, TIMEOUT};
 
-const LISTED_MAX: usize = 100;
-const LISTED_BYTES_MAX: usize = 4 << 20;
+pub(super) const LISTED_MAX: usize = 100;
+pub(super) const LISTED_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -70,43 +67,37 @@ pub(crate) struct Reverted {
     warnings: Vec<String>,
 }
 
-/// The keys that a revert covers.
-struct Selection {
-    prefix: Vec<u8>,
-    keys: Option<BTreeSet<Vec<u8>>>,
+fn keys_of(wanted: &Wanted) -> Answer<Keys> {
+    let parse = |json: &RawValue| {
+        from_json::bytes(Some(json))?.ok_or_else(|| "a key must not be null".to_owned())
+    };
+    let named = wanted.keys.as_ref();
+    let named: Option<Result<_, String>> =
+        named.map(|all| all.iter().map(|it| parse(it)).collect());
+    let prefix = wanted.prefix.clone().unwrap_or_default().into_bytes();
+    Ok(Keys::new(
+        prefix,
+        named.transpose().map_err(Problem::usage)?,
+    ))
 }
 
-impl Selection {
-    fn of(wanted: &Wanted) -> Answer<Selection> {
-        let prefix = wanted.prefix.clone().unwrap_or_default().into_bytes();
-        let Some(keys) = &wanted.keys else {
-            return Ok(Selection { prefix, keys: None });
-        };
-        let parse = |json: &RawValue| {
-            from_json::bytes(Some(json))?.ok_or_else(|| "a key must not be null".to_owned())
-        };
-        let keys: Result<BTreeSet<_>, _> = keys.iter().map(|json| parse(json)).collect();
-        let mut keys = keys.map_err(Problem::usage)?;
-        keys.retain(|key| key.starts_with(&prefix));
-        // The common prefix of the keys makes the states smaller.
-        let prefix = match keys.first().zip(keys.last()) {
-            Some((first, last)) => first
-                .iter()
-                .zip(last)
-                .take_while(|(one, other)| one == other)
-                .map(|(one, _)| *one)
-                .collect(),
-            None => prefix,
-        };
-        Ok(Selection {
-            prefix,
-            keys: Some(keys),
-        })
-    }
+/// The brokers check these rights too. Checking them first lets a dry run name a missing one.
+pub(super) fn check_rights(node: &UserSession, topic: &str) -> Answer<()> {
+    node.must_be_allowed(Operation::Write, ResourceType::Topic, topic)?;
+    let id = transactional_id(topic);
+    node.must_be_allowed(Operation::Write, ResourceType::TransactionalId, &id)
+}
 
-    fn has(&self, key: &[u8]) -> bool {
-        self.keys.as_ref().is_none_or(|keys| keys.contains(key))
-    }
+pub(super) fn begin(node: &UserSession, topic: &str) -> Answer<Transaction> {
+    let cluster = node.connect(CLIENT_ID, TIMEOUT)?;
+    Ok(Transaction::begin(cluster, topic, Compression::None)?)
+}
+
+pub(super) fn commit(transaction: Transaction) -> Answer<Committed> {
+    transaction.commit().map_err(|error| {
+        let hint = "the commit was not confirmed; a new dry run shows whether changes remain";
+        Problem::from(error).with_status(StatusCode::GATEWAY_TIMEOUT, hint)
+    })
 }
 
 pub(crate) async fn revert(
@@ -115,27 +106,21 @@ pub(crate) async fn revert(
     change::Change(wanted, dry_run): change::Change<Wanted>,
 ) -> Answer<Response> {
     ottla_admin::own_topics::refuse("reverting", &topic)?;
-    let selection = Selection::of(&wanted)?;
+    let keys = keys_of(&wanted)?;
     let seen = wanted.seen.as_deref().map(cut::parse).transpose()?;
     let then = rebuild
         .resolve_cut(&topic, cut::parse(&wanted.at)?, false)
         .await?;
-    let node = rebuild.node.clone();
-    // The brokers check these rights too. Checking them first lets a dry run name a missing one.
-    node.must_be_allowed(Operation::Write, ResourceType::Topic, &topic)?;
-    node.must_be_allowed(
-        Operation::Write,
-        ResourceType::TransactionalId,
-        &revert::transactional_id(&topic),
-    )?;
+    check_rights(&rebuild.node, &topic)?;
     let job = Job {
-        node,
+        node: rebuild.node.clone(),
         topic,
         wanted,
         dry_run: dry_run.0,
-        selection,
     };
-    let work = rebuild.step(Step::Pass, move |brokers| Ok(job.run(brokers, &then, seen)));
+    let work = rebuild.step(Step::Pass, move |brokers| {
+        Ok(job.run(brokers, &then, keys, seen))
+    });
     work.await?.map(|reverted| dry_run.answer(reverted))
 }
 
@@ -144,12 +129,6 @@ struct Job {
     topic: String,
     wanted: Wanted,
     dry_run: bool,
-    selection: Selection,
-}
-
-fn key_of(Change { before, after }: &Change) -> &[u8] {
-    let entry = before.as_ref().or(after.as_ref());
-    entry.map_or(&[], |entry| row::of_entry(entry).key)
 }
 
 impl Job {
@@ -157,64 +136,34 @@ impl Job {
         &self,
         brokers: &mut dyn Brokers,
         then: &ResolvedCut,
+        keys: Keys,
         seen: Option<At>,
     ) -> Answer<Reverted> {
         let topic = &self.topic;
-        let prefix = &self.selection.prefix;
-        let connect = || self.node.connect(CLIENT_ID, TIMEOUT);
-        let id = revert::transactional_id(topic);
-        let target = then.state(brokers, prefix)?;
-        let mut writer = None;
-        if !self.dry_run {
-            let producer = Producer::transactional(connect()?, &id, revert::TRANSACTION_MS)?;
-            writer = Some(Writer::new(producer, topic));
-        }
+        let target = then.state(brokers, &keys.prefix)?;
+        let mut transaction = (!self.dry_run)
+            .then(|| begin(&self.node, topic))
+            .transpose()?;
         let now = ResolvedCut::at(brokers, topic, &At::Latest)?;
-        check_partitions(then, &now)?;
-        let latest = now.state(brokers, prefix)?;
-        let is_newer = changed_since(brokers, seen, &latest, prefix)?;
+        let latest = now.state(brokers, &keys.prefix)?;
+        let mut revert = Revert::plan(brokers, latest, &target, keys)?;
+        if let Some(seen) = seen {
+            revert.skip_changed_since(brokers, &seen)?;
+        }
+        let mut cluster = self.node.connect(CLIENT_ID, TIMEOUT)?;
         let mut result = Reverted {
             at: cut::name(then),
             latest: cut::name(&now),
+            warnings: Vec::from_iter(warning_if_uncompacted(&mut cluster, topic)),
             ..Reverted::default()
         };
-        let mut cluster = connect()?;
-        let policy = cluster.topic_config(topic, "cleanup.policy");
-        if policy.is_some_and(|policy| !policy.contains("compact")) {
-            result.warnings.push(format!(
-                "\"{topic}\" is not compacted. If its records are events, consumers will treat \
-                 the old records and the tombstones that a revert appends as new events"
-            ));
-        }
-        let sent = self.each_change(
-            brokers,
-            [&latest, &target],
-            is_newer,
-            writer.as_mut(),
-            &mut result,
-        );
-        let Some(mut writer) = writer else {
-            return sent.map(|()| result);
+        self.each_change(brokers, &mut revert, &mut transaction, &mut result)?;
+        let Some(transaction) = transaction else {
+            return Ok(result);
         };
-        let ended = writer.producer.end_transaction(sent.is_ok());
-        sent?;
-        ended.map_err(|error| {
-            let hint = "the commit was not confirmed; a new dry run shows whether changes remain";
-            Problem::from(error).with_status(axum::http::StatusCode::GATEWAY_TIMEOUT, hint)
-        })?;
-        // InitProducerId succeeds only after all markers are written, so the next request sees the
-        // reverted state. The revert is committed, so a failure from here on is only a warning.
-        let concurrent =
-            Transactions::start(&mut cluster, &id, revert::TRANSACTION_MS).and_then(|_| {
-                concurrent_writes::find(
-                    cluster,
-                    &latest,
-                    prefix,
-                    |key| self.selection.has(key),
-                    writer.stored,
-                )
-            });
-        match concurrent {
+        // The revert is committed, so a failure from here on is only a warning.
+        let visible = commit(transaction)?.await_markers(&mut cluster);
+        match visible.and_then(|()| revert.concurrent_writes(cluster)) {
             Ok(keys) => {
                 let shown = |(key, is_replaced): &(Vec<u8>, bool)| {
                     let key = Text(Some(key));
@@ -230,30 +179,20 @@ impl Job {
         Ok(result)
     }
 
-    /// Counts the changes, lists the first ones, and writes all of them if there is a writer.
+    /// Counts the changes, lists the first ones, and makes all of them if there is a transaction.
     fn each_change(
         &self,
         brokers: &mut dyn Brokers,
-        [latest, target]: [&State; 2],
-        is_newer: impl Fn(&[u8]) -> bool,
-        mut writer: Option<&mut Writer<'_>>,
+        revert: &mut Revert,
+        transaction: &mut Option<Transaction>,
         result: &mut Reverted,
     ) -> Answer<()> {
-        let mut diff = Diff::between(brokers, latest, target)?;
-        let mut undo = Undo::new(brokers, latest)?;
         let mut decoder = decoder(&self.node, self.wanted.decode);
         decoder.begin_portion();
         let needs_only_counts =
-            writer.is_none() && self.selection.keys.is_none() && self.wanted.seen.is_none();
+            self.dry_run && self.wanted.keys.is_none() && self.wanted.seen.is_none();
         let mut listed_bytes = 0;
-        while let Some(change) = diff.next(brokers)? {
-            if !self.selection.has(key_of(&change)) {
-                continue;
-            }
-            if is_newer(key_of(&change)) {
-                result.skipped += 1;
-                continue;
-            }
+        while let Some(change) = revert.next(brokers, transaction.as_mut())? {
             match (&change.before, &change.after) {
                 (None, _) => result.added += 1,
                 (_, None) => result.removed += 1,
@@ -261,43 +200,18 @@ impl Job {
             }
             if result.changes.len() < LISTED_MAX && listed_bytes < LISTED_BYTES_MAX {
                 let decoded = decoder.sides(&self.topic, row::of_change(&change));
-                let line = to_raw_value(&Changed::new(&change, &decoded))
+                let line = to_raw_value(&WithFields::of(Changed::new(&change, &decoded)))
                     .map_err(|_| Problem::internal())?;
                 listed_bytes += line.get().len();
                 result.changes.push(line);
             } else if needs_only_counts {
-                result.added = diff.added;
-                result.changed = diff.changed;
-                result.removed = diff.removed;
+                result.added = revert.diff.added;
+                result.changed = revert.diff.changed;
+                result.removed = revert.diff.removed;
                 break;
             }
-            if let Some(writer) = &mut writer {
-                undo.write(&change, writer)?;
-            }
         }
-        Ok(writer.map_or(Ok(()), Writer::flush)?)
+        result.skipped = revert.skipped;
+        Ok(())
     }
-}
-
-/// Returns a test for whether a key has changed between the cut `seen` and `latest`. It keeps only
-/// the hashes of those keys.
-fn changed_since(
-    brokers: &mut dyn Brokers,
-    seen: Option<At>,
-    latest: &State,
-    prefix: &[u8],
-) -> Answer<impl Fn(&[u8]) -> bool + use<>> {
-    let hasher = RandomState::new();
-    let mut hashes = HashSet::new();
-    if let Some(seen) = seen {
-        let seen = ResolvedCut::at(brokers, &latest.cut.topic, &seen)?;
-        if seen != latest.cut {
-            let seen = seen.state(brokers, prefix)?;
-            let mut diff = Diff::between(brokers, &seen, latest)?;
-            while let Some(change) = diff.next(brokers)? {
-                hashes.insert(hasher.hash_one(key_of(&change)));
-            }
-        }
-    }
-    Ok(move |key: &[u8]| hashes.contains(&hasher.hash_one(key)))
 }

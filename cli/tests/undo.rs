@@ -1,0 +1,193 @@
+//! Tests `ottla state undo` and `ottla state blame` from a shell.
+
+use ottla_testkit::dev::Broker;
+use ottla_testkit::require;
+
+use crate::shell::Shell;
+
+const LINES: &str = r#"-o ndjson | jq -r '"\(.action) \(.key)\(.field) \(.now) \(.earlier)"'"#;
+
+/// Returns a shell in which a job has set three limits to 0, and a shop has written since.
+fn after_a_faulty_job() -> Shell {
+    let sh = Shell::new();
+    sh.run(
+        r#"create t -p 2 -c cleanup.policy=compact -c ottla.state.window.ms=1h
+        put t {a,b,c}='{"limit":5,"spent":0}'; now >good
+        put t -H source=job {a,b,c}='{"limit":0,"spent":0}'
+        put t -H source=shop a='{"limit":0,"spent":1}' b='{"limit":7,"spent":0}'; now >end"#,
+    );
+    sh
+}
+
+#[test]
+fn only_the_chosen_fields_go_back_and_a_conflict_needs_a_side() {
+    require!(JQ);
+    let sh = after_a_faulty_job();
+    let undo = "ottla state undo t --from $(<good) --to $(<end)";
+    let plan = "undo a.limit 0 5\nconflict b.limit 7 5\nundo c.limit 0 5";
+    let producer = "$(ottla state blame t a -o ndjson | jq -s '.[0].producer_id')";
+    for choice in [
+        "--header source=job",
+        "--where limit=0 --field limit",
+        &format!("--producer-id {producer}"),
+    ] {
+        sh.prints(&format!("{undo} {choice} {LINES}"), plan);
+    }
+    let undo = format!("{undo} -H source=job");
+    sh.prints(&format!("{undo} --prefix c {LINES}"), "undo c.limit 0 5");
+    sh.tells(7, &format!("{undo} -y"), "2 keys corrected, 1 conflict");
+    let state = r#"a={"limit":5,"spent":1} b={"limit":7,"spent":0} c={"limit":5,"spent":0}"#;
+    sh.prints("dump t", state);
+    let view = sh.run("ottla state view t");
+    sh.tells(
+        0,
+        &format!("{undo} --conflicts later -y"),
+        "nothing to undo",
+    );
+    sh.prints("ottla state view t", &view);
+    sh.prints(
+        &format!("{undo} --conflicts earlier -y {LINES}"),
+        "overwrite b.limit 7 5",
+    );
+    sh.tells(0, &format!("{undo} -y"), "nothing to undo, 0 conflicts");
+}
+
+#[test]
+fn an_undo_of_all_writes_restores_the_digest() {
+    require!(JQ);
+    let sh = after_a_faulty_job();
+    sh.run("put t c= d=new; put t -p 0 a=x; put t -p 1 a=y; ottla state undo t --from $(<good) -y");
+    assert_eq!(sh.run("digest t"), sh.run("digest t --at $(<good)"));
+}
+
+#[test]
+fn an_undo_that_is_not_safe_changes_nothing() {
+    require!(JQ);
+    let sh = after_a_faulty_job();
+    let undo = "ottla state undo t --from $(<good) -H source=job --conflicts earlier";
+    sh.run(&format!(
+        r"{undo} 2>&1 | grep -o -- '--plan \w*' >plan; put t b=text"
+    ));
+    let before = sh.run("digest t");
+    sh.tells(4, &format!("{undo} $(<plan) -y"), "E1761");
+    sh.tells(
+        3,
+        "ottla state undo t --from 2020-01-01 -y",
+        "the oldest cut is 20",
+    );
+    sh.tells(
+        2,
+        "ottla state undo t --from $(<end) --to $(<good) -y",
+        "ends before it begins",
+    );
+    sh.tells(
+        2,
+        &format!("{undo} --field 'items[0]' -y"),
+        "name the whole array",
+    );
+    sh.prints("digest t", &before);
+    let open = format!("open_transaction t; echo c=1 >&7; await '{undo} 2>&1 | grep \"an open\"'");
+    sh.tells(
+        4,
+        &format!("{open}; {undo} -y"),
+        "an open transaction has written \"c\"",
+    );
+    sh.prints("ottla state get t a --raw", r#"{"limit":0,"spent":1}"#);
+}
+
+#[test]
+fn a_part_of_a_transaction_is_reported() {
+    require!(JQ);
+    let sh = Shell::new();
+    sh.run(
+        "create t -p 2; create other; put t a=1 b=1; put other a=1; now >good
+        put t --transactional-id job a=2 b=2; put other a=2; await 'dump t | grep b=2'; now >end",
+    );
+    let undo = "ottla state undo t --from $(<good)";
+    assert!(!sh.ends(0, undo)[1].contains("transaction"));
+    sh.tells(
+        0,
+        &format!("{undo} --where key=a"),
+        "changes of it remain in \"t\"",
+    );
+    sh.tells(0, "ottla state blame t a", "(job)");
+    sh.run("ottla state revert t other --at $(<good) -y");
+    sh.tells(
+        0,
+        "ottla state undo t --from $(<end)",
+        "changes of it remain in \"other\"",
+    );
+}
+
+#[test]
+fn values_with_schemas_are_merged_and_keep_their_newest_schema() {
+    require!(JQ);
+    // The command line finds the registry only if the broker has a fixed HTTP port.
+    let folder = tempfile::tempdir().unwrap();
+    let broker = Broker::start_with(&folder.path().join("data"), crate::free_port());
+    let sh = Shell { broker, folder };
+    let avro = r#"{"type":"record","name":"A","fields":[{"name":"limit","type":"int"}MORE]}"#;
+    let proto = r#"syntax = "proto3"; message A { int32 limit = 1; MORE }"#;
+    for (topic, schema, more) in [
+        (
+            "avsc",
+            avro,
+            r#",{"name":"note","type":"string","default":""}"#,
+        ),
+        ("proto", proto, "string note = 2;"),
+    ] {
+        let register = |more| {
+            let text = schema.replace("MORE", more);
+            format!("echo '{text}' >a.{topic}; ottla schema create {topic}-value a.{topic}")
+        };
+        let put = format!("put {topic} --value-schema {topic}-value");
+        sh.run(&format!(
+            r#"create {topic}; {}; {put} {{a,b}}='{{"limit":5}}'; now >good
+            {put} a='{{"limit":0}}'; put {topic} b='{{"limit":5}}'; now >end
+            {}; {put} a='{{"limit":0,"note":"x"}}'"#,
+            register(""),
+            register(more)
+        ));
+        let blame = format!("ottla state blame {topic} a -o ndjson | jq -c '[.value,.offset]'");
+        sh.prints(&blame, "[\"0\",2]\n[\"\\\"x\\\"\",4]");
+        let undo = format!("ottla state undo {topic} --from $(<good) --to $(<end) -y");
+        sh.tells(0, &undo, "2 keys corrected");
+        let state = r#"a={"limit":5,"note":"x"} b={"limit":5}"#;
+        sh.prints(&format!("dump {topic} --decode"), state);
+        sh.tells(0, &undo, "nothing to undo");
+    }
+    // The last value has field 9, which its schema lacks.
+    sh.run(
+        r#"now >good; put proto --value-schema proto-value a='{"limit":1}'; now >end
+        value=$( (ottla state get proto a --raw; printf '\x48\x01') | base64)
+        echo "{\"key\":\"a\",\"value\":{\"base64\":\"$value\"}}" | ottla produce proto -i json"#,
+    );
+    let undo = "ottla state undo proto --from $(<good) --to $(<end) -y";
+    sh.tells(7, undo, "fields that its schema lacks");
+}
+
+#[test]
+fn blame_names_removed_fields_and_admits_missing_history() {
+    require!(JQ);
+    let sh = Shell::new();
+    sh.run(
+        r#"create t -p 1; put t k='{"a":1,"o":null,"x":1}' k='{"a":1.0,"o":{"b":1}}'
+        put t -H source=job k='{ "o": {"b": 2}, "a": 1 }'"#,
+    );
+    let blame = r#"ottla state blame t k -o ndjson |
+        jq -r '"\(.field)=\(.value) \(.offset) \(.exact) \(.headers[0].value)"'"#;
+    sh.prints(
+        blame,
+        ".a=1 0 true null\n.o.b=2 2 true job\n.x=null 1 true null",
+    );
+    let since = "@$(ottla state blame t k -o ndjson | jq -s '.[1].since')";
+    sh.tells(
+        0,
+        &format!("ottla state undo t --from {since}"),
+        "the writes at exactly",
+    );
+    sh.run("ottla topic trim t --before 1 --yes");
+    sh.prints(blame, ".a=1 1 false null\n.o.b=2 2 true job");
+    sh.prints(&format!("put t k=; {blame}"), "=null 3 true null");
+    sh.tells(3, "ottla state blame t other", "has no record of key");
+}

@@ -1,0 +1,65 @@
+//! One record of a key, with its value in the form in which fields are compared.
+
+use bytes::Bytes;
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_client::record::brief::quoted;
+use ottla_client::value_codec::{Fields, ValueCodec};
+use ottla_state::topic::{Entry, RecordPosition};
+
+/// The feature level from which brokers name the producers of records, and check keys in an append.
+pub(crate) const ORIGINS_LEVEL: i16 = 2;
+
+pub(crate) struct Version {
+    pub(crate) entry: Entry,
+    /// The decoded value, or else its bytes. It is `None` for a tombstone.
+    pub(crate) json: Option<Bytes>,
+    pub(crate) has_schema: bool,
+    pub(crate) is_undecodable: bool,
+}
+
+impl Version {
+    pub(crate) fn of(entry: Entry, topic: &str, codec: &mut dyn ValueCodec) -> Outcome<Version> {
+        let fields = codec.fields(topic, &entry);
+        let has_schema = matches!(fields, Fields::Json(_));
+        let is_undecodable = matches!(fields, Fields::Undecodable);
+        let json =
+            match fields {
+                Fields::Json(json) => Some(json.into()),
+                Fields::NoSchema | Fields::Undecodable => entry.record.value.clone(),
+                Fields::Unavailable => {
+                    let key = quoted(entry.record.key.as_deref().unwrap_or_default());
+                    let what = format!("a value of key {key} cannot be decoded");
+                    return Err(Error::new(Reason::InvalidEvent, ErrorKind::Unavailable, what)
+                    .why("it seems to have a schema id, and the schema registry does not answer")
+                    .hint("--registry names a registry; --no-decode makes such a value one field"));
+                }
+            };
+        Ok(Version {
+            entry,
+            json,
+            has_schema,
+            is_undecodable,
+        })
+    }
+
+    pub(crate) fn position(&self) -> RecordPosition {
+        RecordPosition {
+            partition: self.entry.partition,
+            offset: self.entry.record.offset.0,
+        }
+    }
+
+    /// Returns the approximate size in memory.
+    pub(crate) fn size_bytes(&self) -> usize {
+        let record = &self.entry.record;
+        let len = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
+        let headers = record.headers.iter();
+        let headers = headers.map(|one| size_of_val(one) + one.0.len() + len(&one.1));
+        let decoded = if self.has_schema { len(&self.json) } else { 0 };
+        size_of::<Version>()
+            + len(&record.key)
+            + len(&record.value)
+            + decoded
+            + headers.sum::<usize>()
+    }
+}
