@@ -294,6 +294,27 @@ fn operations_under_faults_lose_nothing_and_the_balancer_comes_to_rest() {
 }
 
 #[test]
+fn an_undo_equals_a_replay_without_the_job_despite_writers_and_killed_leaders() {
+    let counts = Mutex::new(Counts::new());
+    in_parallel(quick_or_long(10, 40), |seed| {
+        let ran = copies::undo::run(seed).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+        for (what, count) in ran {
+            *counts.lock().unwrap().entry(what).or_default() += count;
+        }
+    });
+    let counts = counts.into_inner().unwrap();
+    for what in [
+        "keys corrected",
+        "keys with conflicts",
+        "leaders killed during an undo",
+        "undos that a leader refused",
+        "undos that the client aborted",
+    ] {
+        assert!(counts.get(what) > Some(&0), "no {what}: {counts:?}");
+    }
+}
+
+#[test]
 fn a_share_group_finishes_every_record_by_the_rules_under_faults() {
     let (met, seeds) = (Mutex::new(Counts::new()), quick_or_long(8, 100));
     in_parallel(seeds, |seed| {

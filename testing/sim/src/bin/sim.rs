@@ -2,7 +2,8 @@
 //! and a summary. `sim cluster SEED [COUNT] [DEFECT]` simulates several brokers, optionally with an
 //! injected defect. `sim state` and `sim bank` also run state queries against the cluster,
 //! `sim queue` runs a share group on it, and `sim tier` gives it tiered topics and an object store.
-//! `sim copies` runs two clusters with backups, a tier, a link and tables.
+//! `sim copies` runs two clusters with backups, a tier, a link and tables, and `sim undo` undoes
+//! a faulty job.
 
 use std::panic::catch_unwind;
 use std::process::ExitCode;
@@ -12,7 +13,7 @@ use ottla_sim::cluster::states::{self, Counts};
 use ottla_sim::cluster::{self, Defect};
 
 const USAGE: &str = "usage: sim [SEED] [COUNT]
-       sim cluster|state|bank|queue|tier|copies|operations [SEED] [COUNT] [DEFECT]";
+       sim cluster|state|bank|queue|tier|copies|operations|undo [SEED] [COUNT] [DEFECT]";
 
 #[allow(clippy::disallowed_methods)] // measures the real duration of the run
 fn main() -> ExitCode {
@@ -25,9 +26,15 @@ fn main() -> ExitCode {
         Some("tier") => (of_tiers, &Defect::FOR_TIER),
         Some("copies") => (of_copies, &Defect::FOR_COPIES),
         Some("operations") => (of_operations, &[]),
+        Some("undo") => (of_undos, &[]),
         _ => (of_one, &[]),
     };
-    if !defects.is_empty() || arguments.first().is_some_and(|first| first == "operations") {
+    if !defects.is_empty()
+        || matches!(
+            arguments.first().map(String::as_str),
+            Some("operations" | "undo")
+        )
+    {
         arguments.remove(0);
     }
     let number = |at: usize, default: u64| match arguments.get(at) {
@@ -128,4 +135,9 @@ fn of_operations(seed: u64, _: Option<Defect>) -> Ran {
     let counts = cluster::operations::run(seed).map_err(|failure| failure.to_string())?;
     let summary = format!("{counts:#?}");
     Ok((counts, summary))
+}
+
+fn of_undos(seed: u64, _: Option<Defect>) -> Ran {
+    let ran = cluster::copies::undo::run(seed).map_err(|failure| failure.to_string())?;
+    Ok((ran.clone(), format!("{ran:#?}")))
 }

@@ -18,6 +18,7 @@ mod routes;
 mod scenario;
 mod shared;
 mod site;
+pub mod undo;
 mod writer;
 
 use std::rc::Rc;

@@ -1,0 +1,202 @@
+//! An undo of a faulty job, among good writers, transactions and deletions. The writers go on
+//! during the undo, and leaders are killed. It uses the real client on simulated threads.
+
+mod model;
+mod writers;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use ottla_admin::corrections::Transaction;
+use ottla_admin::corrections::undo::{Action, Choice, Line, Period, Report, Side as Winner, Undo};
+use ottla_client::cluster::Cluster;
+use ottla_client::error::{Error, Outcome, Reason};
+use ottla_client::state::Remote;
+use ottla_client::topics;
+use ottla_platform::{sleep, spawn};
+use ottla_protocol::batch::Compression;
+use ottla_registry::codec::Decoder;
+use ottla_state::At;
+use ottla_storage::disk::memory::Crash;
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
+
+use super::host::client_options;
+use super::oracle::Side;
+use super::scenario::Scenario;
+use super::shared::{Phase, Shared};
+use super::site::{BROKERS, address};
+use super::{OPERATOR_WAIT_MAX, Run, WAIT_MAX};
+use crate::cluster::Failure;
+use crate::cluster::states::Counts;
+use crate::model::Violation;
+use model::{JOB, PARTITIONS, TOPIC};
+use writers::{Writer, retried};
+
+/// With this memory, a plan takes several passes.
+const LITTLE_MEMORY_BYTES: usize = 8_000;
+
+/// Runs the simulation for one seed to completion.
+pub fn run(seed: u64) -> Result<Counts, Failure> {
+    let mut run = Run::new(Scenario::default(), None, StdRng::seed_from_u64(seed));
+    run.writers.clear();
+    let _entered = run.operator.enter();
+    match simulate(&mut run, seed) {
+        Ok(()) => Ok(run.counts()),
+        Err(violation) => {
+            let history = std::mem::take(&mut *run.shared.history.lock());
+            Err(Failure { violation, history })
+        }
+    }
+}
+
+fn simulate(run: &mut Run, seed: u64) -> Result<(), Violation> {
+    run.sites[0].start_machines();
+    run.wait("the cluster", WAIT_MAX, Run::are_all_up)?;
+    let is_appending = Arc::<AtomicBool>::default();
+    let script = Script {
+        seed,
+        shared: Arc::clone(&run.shared),
+        is_appending: Arc::clone(&is_appending),
+    };
+    let thread = move || {
+        let failure = script.run().err();
+        script.shared.control.lock().violation = failure.map(|error| Violation::Answer {
+            what: error.summary(),
+        });
+        script.shared.set_phase(Phase::Done);
+    };
+    spawn("operator", thread).expect("a thread can be started");
+    let mut kills = seed % 3;
+    while run.shared.phase() != Phase::Done {
+        if run.now() > OPERATOR_WAIT_MAX {
+            return Err(Violation::Stuck {
+                what: "the undo does not end".to_owned(),
+            });
+        }
+        run.step()?;
+        let leader = run.sites[0].leader((TOPIC, run.rng.random_range(0..PARTITIONS)));
+        if kills > 0
+            && is_appending.load(Relaxed)
+            && run.rng.random_ratio(1, 30)
+            && let Some(at) = leader.and_then(|id| usize::try_from(id.0 - 1).ok())
+        {
+            kills -= 1;
+            run.shared.count("leaders killed during an undo", 1);
+            run.sites[0].world.crash(at, Crash::Process);
+            run.run_for(Duration::from_secs(3))?;
+            run.sites[0].start_machines();
+            run.wait("the cluster", WAIT_MAX, Run::are_all_up)?;
+        }
+    }
+    Ok(())
+}
+
+struct Script {
+    seed: u64,
+    shared: Arc<Shared>,
+    is_appending: Arc<AtomicBool>,
+}
+
+fn connect() -> Outcome<Cluster> {
+    let addresses = (1..=BROKERS).map(|node| address(Side::East, node));
+    Cluster::connect(client_options(
+        addresses.collect(),
+        "undo",
+        Duration::from_secs(5),
+    ))
+}
+
+fn time_between() -> At {
+    sleep(Duration::from_millis(20));
+    let time = At::Time(ottla_platform::wall_ms());
+    sleep(Duration::from_millis(20));
+    time
+}
+
+impl Script {
+    /// In these runs, the writes of a key go to two partitions.
+    fn scatters(&self) -> bool {
+        self.seed % 4 == 3
+    }
+
+    fn run(&self) -> Outcome {
+        let settings = [
+            ("cleanup.policy", "compact"),
+            ("ottla.state.window.ms", "3600000"),
+        ];
+        let settings = settings.map(|(key, value)| (key.to_owned(), value.to_owned()));
+        let topic = topics::new_topic(TOPIC, PARTITIONS, 3, &settings);
+        retried(|| topics::create(&mut connect()?, topic.clone(), false))?;
+        let mut writer = Writer::new(connect()?, self.seed, self.scatters());
+        writer.create_keys()?;
+        let from = time_between();
+        (0..14).try_for_each(|_| writer.write(0.5))?;
+        let to = time_between();
+        (0..4).try_for_each(|_| writer.write(0.0))?;
+        let undo = Undo {
+            period: Period::resolve(&mut Remote::new(&mut connect()?), TOPIC, &from, &to)?,
+            choice: Choice {
+                headers: Vec::from_iter(format!("source={JOB}").parse()),
+                ..Choice::default()
+            },
+            side: Winner::Later,
+            plan: None,
+        };
+        ottla_platform::scope(|scope| {
+            let concurrent = scope.spawn(|| writer.race(self.seed % 5 * 2, &self.is_appending));
+            retried(|| self.undo(&undo))?;
+            concurrent.join()
+        })?;
+        let (again, conflicts) = retried(|| self.undo(&undo))?;
+        if again.keys > 0 {
+            return Err(Error::invalid_input(format!(
+                "a second run has changed keys: {again:?}"
+            )));
+        }
+        let histories = retried(|| model::histories(&mut connect()?))?;
+        model::check(&histories, &conflicts, &self.shared).map_err(Error::invalid_input)
+    }
+
+    /// Applies the undo, and returns the keys with conflicts.
+    fn undo(&self, undo: &Undo) -> Outcome<(Report, BTreeSet<Vec<u8>>)> {
+        let mut cluster = connect()?;
+        let mut for_states = connect()?;
+        let is_small = self.seed.is_multiple_of(2);
+        let memory_bytes = if is_small {
+            LITTLE_MEMORY_BYTES
+        } else {
+            usize::MAX
+        };
+        let brokers = &mut Remote::new(&mut for_states).within(memory_bytes);
+        let mut transaction = Transaction::begin(connect()?, TOPIC, Compression::None)?;
+        let mut conflicts = BTreeSet::new();
+        let list = |line: Line<'_>| -> Outcome {
+            if line.change.action == Action::Conflict {
+                conflicts.insert(line.key.to_vec());
+            } else {
+                self.is_appending.store(true, Relaxed);
+            }
+            Ok(())
+        };
+        let codec = &mut Decoder::default();
+        let prepared = undo.prepare(brokers, &mut cluster, codec, Some(&mut transaction), list);
+        let outcome = prepared.and_then(|prepared| Ok((prepared, transaction.commit()?)));
+        self.is_appending.store(false, Relaxed);
+        let (prepared, committed) = outcome.inspect_err(|error| {
+            self.shared.note(error.summary());
+            let is_by_leader = error.summary().contains("its writer has not seen");
+            self.shared
+                .count("undos that a leader refused", is_by_leader.into());
+            let is_by_client = error.reason == Reason::KeyWrittenSincePlan && !is_by_leader;
+            self.shared
+                .count("undos that the client aborted", is_by_client.into());
+        })?;
+        let report = prepared.report(&mut cluster, Some(&committed));
+        self.shared.count("keys corrected", report.keys);
+        Ok((report, conflicts))
+    }
+}
