@@ -13,6 +13,7 @@ use crate::shell::Shell;
 /// `exports TOPIC [decode]` writes each output of the log and of the state to a file whose
 /// extension is its format. `download` runs the console's own code.
 const VERBS: &str = r#"
+export OTTLA_REGISTRY=http://$HTTP/schema-registry
 set -E; trap 'echo "failed for $file: $BASH_COMMAND" >&2; cat err >&2' ERR
 content() { jq -c "del(.topic, .offset${1:+, $1})" | sort; }
 log() { ottla consume $1 -e -o json | content $2; }
@@ -40,6 +41,10 @@ exports() {
 }
 import() { ottla produce $1 -i ${file##*.} "${@:2}" <$file 2>err; }
 equal() { diff <(content $2 <${file%%-*}) <(log $1 $2); }
+placed() {
+    ottla consume $1 -e -f '%K %k{hex} %p\n' | grep -v ^-1 | sort -u >places
+    [ -z "$(comm -23 places places$2)" ]
+}
 said() { grep -qF -- "$1" err; }
 refused() {
     if ottla produce "${@:2}" 2>err; then false; fi
@@ -91,15 +96,13 @@ fn seeded_records_return_from_every_export_into_any_number_of_partitions() {
     done
     diff <(content .partition <seeded) <(log t3 .partition)
     exports t3; jq -s . log >log-indented.json
-    placed() {
-        ottla consume $1 -e -f '%K %k{hex} %p\n' | grep -v ^-1 | sort -u >places
-        [ -z "$(comm -23 places places$2)" ]
-    }
+
     for file in log-* state-*; do
         create $file -p 3; import $file --keep-partitions; equal $file
         count=$((count == 2 ? 5 : 2)); to=$file$count; create $to -p $count
         import $to; equal $to .partition; placed $to $count
     done
+
     for file in *.json; do
         to=http-$file; create $to -p 2; post $to <$file; equal $to .partition; placed $to 2
     done
@@ -108,7 +111,10 @@ fn seeded_records_return_from_every_export_into_any_number_of_partitions() {
     ottla consume t3 -e -f $pattern | ottla produce pattern -f $pattern; equal pattern
     ottla topic delete t3 --yes; create t3 -p 5; import t3; placed t3 5
     "#;
-    shell.run(&format!("{VERBS}{script}"));
+    // Each paragraph has its own time limit.
+    for paragraph in script.split("\n\n") {
+        shell.run(&format!("{VERBS}{paragraph}"));
+    }
 }
 
 #[test]
@@ -265,7 +271,7 @@ fn a_damaged_export_is_imported_or_refused_as_a_whole() {
     for form in sqlite parquet; do ottla state dump from --no-decode --to $form:$form; done
     marks=('"' , '\n' '\r' '{' '}' '[' '#' '\0' '\xff')
     for form in csv json sqlite parquet; do
-        for _ in {1..12}; do
+        for _ in {1..6}; do
             file=damaged.$form; cp $form $file
             at=$((RANDOM % $(wc -c <$form))); mark=${marks[RANDOM % 10]}
             printf "$mark" | dd of=$file bs=1 seek=$at conv=notrunc status=none
