@@ -43,7 +43,7 @@ use covered::Covered;
 use file::{JournalFile, WriteError};
 pub use format::SegmentPosition;
 use format::{Block, Identity};
-pub use read::{DamagedBlock, Record, records};
+pub use read::{DamagedBlock, Record, records, remains};
 pub use replay::{
     KeptFiles, Replayed, SALVAGED_SUFFIX, STRAY_ORIGIN, preview, remove_replayed, replay,
 };
@@ -315,12 +315,30 @@ impl Journal {
     /// continue in the meantime. After an error the file keeps its content.
     pub fn recycle(&self) -> io::Result<()> {
         let _recycling = self.recycling.lock();
-        let recycled = self.recycle_sealed();
+        let recycled = self.recycle_sealed(false);
         self.writer.lock().recycling_failed = recycled.is_err();
         recycled
     }
 
-    fn recycle_sealed(&self) -> io::Result<()> {
+    /// Recycles both files, and cuts off their old blocks, which otherwise stay until they are
+    /// overwritten. Afterwards the files have no batch that was committed before this call.
+    pub fn erase(&self) -> io::Result<()> {
+        let _recycling = self.recycling.lock();
+        let mut writer = self.writer.lock();
+        if writer.is_stopped {
+            return Err(io::Error::other("the journal is stopped"));
+        }
+        writer.recycled.iter_mut().try_for_each(JournalFile::cut)?;
+        drop(writer);
+        let erased = FILES.iter().try_for_each(|_| {
+            self.seal();
+            self.recycle_sealed(true)
+        });
+        self.writer.lock().recycling_failed = erased.is_err();
+        erased
+    }
+
+    fn recycle_sealed(&self, cuts: bool) -> io::Result<()> {
         let writer = self.writer.lock();
         let Some(sealed) = &writer.sealed else {
             return Ok(());
@@ -340,10 +358,11 @@ impl Journal {
         drop(writer);
         // The two files alternate, so each one's sequence number advances by two.
         file.restart(self.identity(file.sequence() + 2))?;
+        let cut = if cuts { file.cut() } else { Ok(()) };
         let mut writer = self.writer.lock();
         writer.sealed = None;
         writer.recycled.push_back(file);
-        Ok(())
+        cut
     }
 
     fn recycle_while(&self, is_needed: impl Fn(&Writer) -> bool) -> io::Result<()> {

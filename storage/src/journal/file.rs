@@ -113,6 +113,13 @@ impl JournalFile {
         }
     }
 
+    /// Removes the blocks of earlier generations from a file that has just been restarted.
+    pub(super) fn cut(&mut self) -> io::Result<()> {
+        (self.len_bytes, self.reserved_bytes) = (self.position, 0);
+        self.file.trim(self.position)?;
+        self.file.sync_data()
+    }
+
     /// Reserves space for a replay of all blocks, including this one. The next sync makes the
     /// reservation durable.
     pub(super) fn reserve(&mut self, block: &Block, overhead_bytes: u64) -> io::Result<()> {

@@ -4,6 +4,7 @@
 //! written only after the previous one was synced.
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use ottla_protocol::types::Offset;
@@ -74,6 +75,34 @@ pub fn records(
     Ok(damaged)
 }
 
+/// Calls `visit` for the records of all intact blocks, including those of earlier generations.
+/// Returns whether the file also has other data, such as the rest of an overwritten block.
+pub fn remains(
+    disk: &dyn Disk,
+    path: &str,
+    visit: &mut dyn FnMut(Record<'_>) -> io::Result<()>,
+) -> io::Result<bool> {
+    let mut reader = Reader::new(disk.open(path)?, path)?;
+    let mut position = 0;
+    let mut has_fragments = false;
+    while position < reader.len_bytes {
+        let block = reader.block_at(position, None)?;
+        match block.and_then(|(_, block)| Some((block.len(), format::parse_block(block)?))) {
+            Some((len, records)) => {
+                records.into_iter().try_for_each(|it| visit(it.0))?;
+                position += len.next_multiple_of(PAGE_BYTES) as u64;
+            }
+            None => {
+                let len = (reader.len_bytes - position).min(PAGE_BYTES as u64);
+                let page = reader.bytes(position, len as usize)?.unwrap_or_default();
+                has_fragments |= page.iter().any(|byte| *byte != 0);
+                position += len;
+            }
+        }
+    }
+    Ok(has_fragments)
+}
+
 /// Returns the identity of a journal file, or `None` if it is missing or has no valid block.
 pub(super) fn identity_of(disk: &dyn Disk, path: &str) -> io::Result<Option<Identity>> {
     match disk.exists(path)? {
@@ -106,7 +135,9 @@ struct Reader {
     file: Arc<dyn DiskFile>,
     len_bytes: u64,
     buffer: Vec<u8>,
-    /// The file position of the buffer's first byte.
+    /// The part of the buffer that has been read.
+    filled: Range<usize>,
+    /// The file position of that part's first byte.
     start: u64,
 }
 
@@ -117,6 +148,7 @@ impl Reader {
             len_bytes: file.len_bytes()?,
             file,
             buffer: Vec::new(),
+            filled: 0..0,
             start: 0,
         })
     }
@@ -127,16 +159,21 @@ impl Reader {
         if end > self.len_bytes {
             return Ok(None);
         }
-        if position < self.start || end > self.start + self.buffer.len() as u64 {
+        if position < self.start || end > self.start + self.filled.len() as u64 {
             let rest = usize::try_from(self.len_bytes - position).unwrap_or(usize::MAX);
-            self.buffer.resize(len.max(READ_BYTES).min(rest), 0);
-            let read = self.file.read_at(position, &mut self.buffer);
+            // A file that is in use has direct I/O, which needs whole pages in aligned memory.
+            let wanted = len.max(READ_BYTES).min(rest).next_multiple_of(PAGE_BYTES);
+            self.buffer.resize(wanted + PAGE_BYTES, 0);
+            let skipped = self.buffer.as_ptr().addr().wrapping_neg() % PAGE_BYTES;
+            let read = self
+                .file
+                .read_at(position, &mut self.buffer[skipped..][..wanted]);
             let read = read.map_err(|error| at_path(&self.path, &error))?;
-            self.buffer.truncate(read);
+            self.filled = skipped..skipped + read;
             self.start = position;
         }
         let from = (position - self.start) as usize;
-        Ok(self.buffer.get(from..from + len))
+        Ok(self.buffer[self.filled.clone()].get(from..from + len))
     }
 
     /// Returns the unverified block at `position`, if it has a header that matches `wanted`, when

@@ -224,6 +224,44 @@ fn a_crash_anywhere_in_a_sync_of_the_whole_disk_loses_nothing() {
 }
 
 #[test]
+fn an_erasure_leaves_no_batch_in_the_files_and_a_crash_in_it_loses_nothing() {
+    fn remains(directory: &Directory) -> io::Result<(usize, bool)> {
+        let (mut records, mut has_fragments) = (0, false);
+        for path in FILES {
+            has_fragments |= journal::remains(&directory.disk, path, &mut |_| {
+                records += 1;
+                Ok(())
+            })?;
+        }
+        Ok((records, has_fragments))
+    }
+    for is_recycled in [false, true] {
+        let new = || {
+            let mut directory = Directory::new(1, LARGE);
+            let journal = Arc::clone(&directory.journaling.journal);
+            directory.append(0, &[7; 10_000]).unwrap();
+            directory.rounds(2).unwrap();
+            journal.seal();
+            journal.recycle().unwrap();
+            // This overwrites the start of the large block.
+            directory.round().unwrap();
+            journal.seal();
+            directory.round().unwrap();
+            if is_recycled {
+                journal.recycle().unwrap();
+            }
+            assert_eq!(remains(&directory).unwrap(), (3, true));
+            directory
+        };
+        at_every_crash_point(new, |directory| {
+            directory.journaling.journal.erase()?;
+            assert_eq!(remains(directory)?, (0, false));
+            directory.rounds(2)
+        });
+    }
+}
+
+#[test]
 fn a_crash_anywhere_in_a_replay_is_recovered_from() {
     for seed in 0..12 {
         for halt_after in 0.. {
