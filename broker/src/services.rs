@@ -4,6 +4,7 @@
 pub mod links;
 pub mod owners;
 pub mod schemas;
+pub mod stores;
 
 use std::sync::Arc;
 
@@ -12,6 +13,7 @@ use ottla_tier::store::TierStore;
 
 use crate::services::links::Runner;
 use crate::services::schemas::Catalog;
+use crate::services::stores::StoreSearch;
 
 #[derive(Clone, Default)]
 pub struct Services {
@@ -21,6 +23,8 @@ pub struct Services {
     pub archive: Option<Arc<dyn Archive>>,
     /// The store of the remote tier.
     pub tier_store: Option<TierStore>,
+    /// Searches the archive and the tables for the values of a key.
+    pub stores: Option<Arc<dyn StoreSearch>>,
     /// The links that copy topics from other clusters.
     pub links: Option<Arc<dyn Runner>>,
 }

@@ -12,11 +12,13 @@ mod replica;
 mod tests;
 mod tiered;
 pub mod tombstones;
+mod traces;
 pub mod views;
 pub(crate) mod workers;
 
 use ottla_config::memory::{Budget, Memory};
 use ottla_protocol::types::BrokerId;
+use ottla_replica::cleaner::Cleaner;
 use ottla_replica::clock::Clock;
 use ottla_replica::cold_reads::ColdReads;
 use ottla_replica::live_config::LiveConfig;
@@ -46,6 +48,7 @@ use crate::cluster::inter_broker::InterBroker;
 use crate::coordinators::transactions::TransactionRuntime;
 use crate::services::Services;
 use crate::services::links::Runner;
+use crate::services::stores::StoreSearch;
 use client::ClusterClient;
 use indexes::Indexes;
 use jobs::Jobs;
@@ -71,6 +74,8 @@ pub struct States {
     /// Held by the single I/O thread that may block on the archive's store. The other I/O threads
     /// stay available for the logs.
     pub(crate) archive_turn: Mutex<()>,
+    stores: Option<Arc<dyn StoreSearch>>,
+    cleaner: Arc<Cleaner>,
     tier: Arc<Tier>,
     cold_reads: Arc<ColdReads>,
     is_stopping: AtomicBool,
@@ -105,6 +110,8 @@ impl States {
             links: services.links.clone(),
             archive: services.archive.clone(),
             archive_turn: Mutex::default(),
+            stores: services.stores.clone(),
+            cleaner: Arc::clone(&replicas.cleaner),
             tier,
             cold_reads: Arc::clone(&replicas.cold_reads),
             is_stopping: AtomicBool::new(false),
@@ -120,6 +127,7 @@ impl States {
     pub fn stop(&self) {
         self.is_stopping.store(true, Ordering::Release);
         self.archive.as_ref().inspect(|archive| archive.stop());
+        self.stores.as_ref().inspect(|stores| stores.stop());
     }
 
     /// Closes the key indexes, after the tasks have stopped.
@@ -214,6 +222,9 @@ fn by_log(
     tier_wait: TierWait,
     executor: Option<&dyn Executor>,
 ) -> Result<Answer, Refusal> {
+    if let Query::Traces(search) = &query.ask {
+        return traces::answer(states, search, watch).map(|it| Answer::Traces(Box::new(it)));
+    }
     let partition = hosted(states, query)?;
     let client = || {
         let executor = executor.ok_or(Refusal::NoShortcut)?;

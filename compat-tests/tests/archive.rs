@@ -3,6 +3,7 @@
 //! reported.
 
 mod bases;
+mod forget;
 mod health;
 mod owner;
 

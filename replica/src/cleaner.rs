@@ -281,13 +281,8 @@ impl CleanerTask {
         }
         let had_end = request.end.is_some();
         request.end = request.end.or_else(|| partition.in_sync_end_offset());
-        if (is_new || had_end != request.end.is_some())
-            && let Err(error) = self.seal(partition)
-        {
-            tracing::warn!(
-                ?partition, %error,
-                "could not roll the active segment of a log before compacting it"
-            );
+        if is_new || had_end != request.end.is_some() {
+            self.seal(partition);
         }
         let reaches_end = self
             .next_round(partition, self.clock.wall_ms())
@@ -315,18 +310,27 @@ impl CleanerTask {
         taken
     }
 
-    /// Returns the logs that are due for compaction, dirtiest first.
+    /// Returns the logs that are due for compaction, dirtiest first. Below its offset in
+    /// `ottla.compact.to`, a log is due whenever a segment may be compacted: a later request then
+    /// does not delay an earlier one.
     fn candidates(&self) -> Vec<Candidate> {
         let now_ms = self.clock.wall_ms();
         let mut due = Vec::new();
         let mut dirtiest = 0.0f64;
         for partition in compacted(&self.logs) {
+            let forced = partition
+                .forced_compaction()
+                .filter(|it| it.done_to < it.end);
+            if forced.is_some_and(|it| !it.is_sealed) {
+                self.seal(&partition);
+            }
             let Some(cleanable) = self.next_round(&partition, now_ms).map(|it| it.cleanable) else {
                 continue;
             };
             let ratio = cleanable.dirty_ratio();
             dirtiest = dirtiest.max(ratio);
-            if cleanable.is_due(partition.config().min_cleanable_dirty_ratio) {
+            let min_ratio = forced.map_or(partition.config().min_cleanable_dirty_ratio, |_| 0.0);
+            if cleanable.is_due(min_ratio) {
                 due.push(Candidate { partition, ratio });
             }
         }
@@ -445,10 +449,14 @@ impl CleanerTask {
     }
 
     /// Rolls the active segment and checkpoints the log, so that a round can compact all of it.
-    fn seal(&self, partition: &Arc<Partition>) -> Result<(), PartitionError> {
-        partition.seal_active_segment(self.clock.wall_ms())?;
-        self.flush.run(Job::Checkpoint(Arc::clone(partition)));
-        Ok(())
+    fn seal(&self, partition: &Arc<Partition>) {
+        match partition.seal_active_segment(self.clock.wall_ms()) {
+            Ok(()) => self.flush.run(Job::Checkpoint(Arc::clone(partition))),
+            Err(error) => tracing::warn!(
+                ?partition, %error,
+                "could not roll the active segment of a log before compacting it"
+            ),
+        }
     }
 }
 

@@ -22,7 +22,9 @@ mod error;
 mod offsets;
 pub mod placement;
 pub mod query;
+mod seen;
 pub mod topic;
+pub mod traces;
 pub mod view_name;
 
 pub use brokers::{Brokers, Replicas, TopicLayout};
@@ -30,3 +32,4 @@ pub use cut::{At, Cut, time_text};
 pub use digest::{Digest, Sum};
 pub use error::{Refusal, StateError};
 pub use offsets::Offsets;
+pub use seen::Seen;

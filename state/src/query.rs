@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::archive::{ArchivedCut, MissingCut};
 use crate::placement::Placements;
+use crate::traces::{Report, Search};
 use crate::{At, Digest, Offsets, Refusal, StateError};
 
 /// The first version of ListOffsets with tagged fields.
@@ -92,6 +93,8 @@ pub enum Query {
     Decided(i64),
     /// From feature level 1: the transactions that Apache Kafka wrote in this time range.
     Endings(RangeInclusive<i64>),
+    /// From feature level 2, for any broker. The topic id and the partition are ignored.
+    Traces(Box<Search>),
 }
 
 impl Query {
@@ -198,6 +201,8 @@ pub enum Want {
     Committed {
         from: i64,
     },
+    /// From feature level 2: the batches that have these records, up to [`PAGE_RECORDS_MAX`].
+    Origins(Offsets),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -221,6 +226,8 @@ pub enum Answer {
     Endings(Vec<Ending>),
     Times(Vec<Option<i64>>),
     Committed(Committed),
+    Traces(Box<Report>),
+    Origins(Vec<Origin>),
 }
 
 /// The leader's answer for one cut: the offset, leader epoch, log bounds and the append times
@@ -324,6 +331,9 @@ pub struct Bounds {
     /// The leader epoch of the last election that may have lost committed records.
     #[serde(default)]
     pub unsafe_epoch: Option<LeaderEpoch>,
+    /// How far the compaction that `ottla.compact.to` requests has finished.
+    #[serde(default)]
+    pub forced_to: i64,
 }
 
 /// How far back a log reaches, including the expired records that clients can no longer read.
@@ -390,6 +400,15 @@ pub struct Commit {
     pub producer_id: i64,
     pub epoch: i16,
     pub stamp_ms: i64,
+}
+
+/// The producer of one batch.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    pub offsets: Range<i64>,
+    /// It is -1 if the producer is not idempotent.
+    pub producer_id: i64,
+    pub transaction: Option<Commit>,
 }
 
 /// The last record of each key in one partition.
@@ -460,6 +479,8 @@ impl Answer {
             }
             Answer::Committed(one) => one.records.size_bytes() + one.undecided.size_bytes(),
             Answer::Endings(endings) => size_of_val(&endings[..]),
+            Answer::Origins(origins) => size_of_val(&origins[..]),
+            Answer::Traces(it) => size_of_val(&it.traces[..]) + size_of_val(&it.logs[..]),
             Answer::Times(times) => size_of_val(&times[..]),
             Answer::Offsets(offsets) => offsets.size_bytes(),
             Answer::Batches(batches) => batches.bytes.len(),
@@ -493,6 +514,7 @@ expected!(
     CutPosition: CutPosition, Commits: Vec<(Commit, i64)>, Committing: Vec<Commit>, Survey: Survey,
     Digest: (Digest, Placements), Offsets: Offsets, Batches: Batches, Snapshots: Vec<SnapshotInfo>,
     Torn: Vec<Basis>, ArchivedCut: Result<ArchivedCut, MissingCut>, Decided: i64,
+    Origins: Vec<Origin>,
     Endings: Vec<Ending>, Times: Vec<Option<i64>>, Committed: Committed
 );
 

@@ -17,6 +17,7 @@ pub use buffers::BufferPool;
 pub use name::{Kind, Name, Seal};
 pub use object::{
     Draft, Piece, PieceLayout, batches, decode, decode_head, decode_layout, last_batch,
+    topic_of_object,
 };
 pub use tier_names::{
     IndexName, LEFT_OUT_PREFIX, REMOVED_BRANCHES_FOLDER, TIER_FOLDER, forks_folder, index_folder,

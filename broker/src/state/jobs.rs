@@ -53,9 +53,10 @@ impl Lane {
                 Lane::Pass
             }
             Query::State(.., Want::Key(_) | Want::History(_) | Want::Times(_))
-            | Query::State(.., Want::Committed { .. })
+            | Query::State(.., Want::Committed { .. } | Want::Origins(_))
             | Query::Commits(_)
             | Query::Endings(_)
+            | Query::Traces(_)
             | Query::CutPosition(CutPoint::Stamp(_)) => Lane::Search,
             Query::Torn(..) | Query::Decided(_) => Lane::Cluster,
             _ => Lane::Quick,

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use ottla_config::TopicConfig;
 use ottla_protocol::types::TopicId;
+use ottla_replica::partition::Partition;
 use ottla_state::Refusal;
 use ottla_state_engine::partition::QueryContext;
 
@@ -19,7 +20,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const INDEX_INTERVAL: Duration = Duration::from_millis(100);
 /// How often every partition's directory is checked for expired snapshots. An idle task also sleeps
 /// this long, and is woken by new metadata or new jobs.
-const EXPIRY_INTERVAL: Duration = Duration::from_secs(300);
+pub(super) const EXPIRY_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The partitions that have a particular configuration, recomputed when the metadata changes.
 #[derive(Default)]
@@ -212,13 +213,16 @@ fn take_if_due(
 fn expire_all(states: &States) {
     states.snapshots.close_all();
     for partition in states.partitions.all() {
-        let expire =
-            |context: &QueryContext<'_>| context.snapshots.expire(context.replica, context.expiry);
-        if !partition.is_offline()
-            && let Err(error @ Refusal::Failed(_)) =
-                with_context(states, &partition, &|_| true, expire)
-        {
-            tracing::warn!(?partition, %error, "could not delete expired state snapshots");
-        }
+        expire_snapshots(states, &partition);
+    }
+}
+
+pub(super) fn expire_snapshots(states: &States, partition: &Partition) {
+    let expire =
+        |context: &QueryContext<'_>| context.snapshots.expire(context.replica, context.expiry);
+    if !partition.is_offline()
+        && let Err(error @ Refusal::Failed(_)) = with_context(states, partition, &|_| true, expire)
+    {
+        tracing::warn!(?partition, %error, "could not delete expired state snapshots");
     }
 }

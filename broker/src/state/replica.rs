@@ -172,6 +172,7 @@ impl Replica for Hosted<'_> {
             epoch_before_start: epoch_before_start.map_err(refusal)?,
             last_epoch: Some(last_epoch.map_err(refusal)?),
             cleaned_to: history.cleaned_to.0,
+            forced_to: (self.partition.forced_compaction()).map_or(0, |it| it.done_to.0),
             unsafe_epoch: (self.states.metadata.image().topics)
                 .last_unsafe_election(self.partition.topic_id, self.partition.index)
                 .map(|election| election.leader_epoch),

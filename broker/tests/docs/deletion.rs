@@ -69,7 +69,7 @@ fn removal(reason: Reason) -> &'static str {
     match reason {
         Reason::Retention => "Retention on the leader",
         Reason::FollowerRetention => "Retention on a follower",
-        Reason::Compaction => "Compaction, also by `ottla topic compact`",
+        Reason::Compaction => "Compaction, also by `ottla topic compact` and `ottla state forget`",
         Reason::ShareState => "The share coordinator drops old records",
         Reason::Link => "A link follows a deletion at its source",
         Reason::LinkGap => "A link skips records that it has missed, and all before them",

@@ -196,6 +196,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "ottla-platform",
             "ottla-service",
             "ottla-store",
+            "ottla-state",
             "ottla-protocol",
             "ottla-controller",
             "ottla-config",

@@ -2,14 +2,15 @@
 //! for each partition). [`ottla_state`] rebuilds the states; this module has the arguments, the
 //! output formats, and the commands that write a state to a topic.
 
+mod blame;
 mod cluster;
 mod columns;
 mod copy;
 mod diff;
 mod digest;
 mod export;
-mod fields;
 mod file;
+mod forget;
 mod parquet;
 mod printer;
 mod read;
@@ -18,10 +19,12 @@ mod rewind;
 mod select;
 mod session;
 mod sqlite;
+mod undo;
 mod upkeep;
 mod view;
 
 use clap::{Args, Subcommand};
+use ottla_admin::corrections::Transaction;
 use ottla_admin::writer::Writer;
 use ottla_client::cut;
 use ottla_client::producer::Producer;
@@ -40,12 +43,20 @@ pub(crate) enum StateCommand {
     Dump(read::DumpArgs),
     /// Show every record of one key, oldest first
     History(read::HistoryArgs),
+    /// Show, for each field of one key, the record that last changed it
+    Blame(blame::BlameArgs),
     /// Show which keys were added, changed and removed between two points in time; JSON values are
     /// compared field by field
     Diff(diff::DiffArgs),
+    /// Undo the writes of a period field by field, and keep all other changes: show the plan, and
+    /// with --yes write it in one transaction
+    Undo(undo::UndoArgs),
     /// Restore an earlier state of topics, and the offsets of groups: show the difference, and with
     /// --yes write it in one transaction
     Revert(revert::RevertArgs),
+    /// Erase a key: list the places that have its values and when each will be gone, with --yes
+    /// delete it, and with --check confirm that nothing is left
+    Forget(forget::ForgetArgs),
     /// Create a new topic that starts with the last record of every key of another topic
     Copy(copy::CopyArgs),
     /// Print a topic name under which any Kafka client can read the state at a point in time
@@ -129,8 +140,11 @@ pub(crate) fn run(command: &StateCommand, client: &ClientArgs) -> Outcome {
         StateCommand::Get(args) => read::get(args, client),
         StateCommand::Dump(args) => read::dump(args, client),
         StateCommand::History(args) => read::history(args, client),
+        StateCommand::Blame(args) => blame::run(args, client),
+        StateCommand::Undo(args) => undo::run(args, client),
         StateCommand::Diff(args) => diff::run(args, client),
         StateCommand::Revert(args) => revert::run(args, client),
+        StateCommand::Forget(args) => forget::run(args, client),
         StateCommand::Copy(args) => copy::run(args, client),
         StateCommand::View(args) => view::run(args, client),
         StateCommand::Cluster(args) => cluster::run(args, client),
@@ -149,6 +163,14 @@ struct WriteArgs {
 }
 
 impl WriteArgs {
+    fn begin(&self, topic: &str, client: &ClientArgs) -> Outcome<Transaction> {
+        Ok(Transaction::begin(
+            client.connect()?,
+            topic,
+            self.compression.into(),
+        )?)
+    }
+
     fn writer<'a>(&self, mut producer: Producer, topic: &'a str) -> Writer<'a> {
         producer.config.compression = self.compression.into();
         Writer::new(producer, topic)

@@ -189,6 +189,9 @@ fn states_and_views_need_the_rights_of_their_topic() {
         ("state dump open --at 0:1,1:0", true, "first"),
         ("state snapshot open", false, "ALTER on the topic"),
         ("state dump hidden", false, "E1206"),
+        ("state forget open first", true, "replica"),
+        ("state forget hidden nobody --check", false, "needs READ"),
+        ("state forget absent nobody --check", false, "needs READ"),
     ] {
         let (worked, said) = ottla(&server, line);
         assert!(worked == works && said.contains(says), "{line}: {said}");

@@ -3,20 +3,26 @@
 
 pub mod acls;
 pub mod balance;
-pub mod concurrent_writes;
+pub mod blame;
+pub mod corrections;
 pub mod decommission;
 pub mod deleted_topics;
 pub mod elections;
+pub mod exported_partitions;
+pub mod fields;
 pub mod filter;
+pub mod forget;
 pub mod groups;
+mod json;
 mod number;
 pub mod own_topics;
+pub mod past_offsets;
 pub mod placement;
-pub mod revert;
 pub mod selection;
 pub mod stalls;
 pub mod tiers;
 pub mod transactions;
 pub mod trim;
 pub mod users;
+mod version;
 pub mod writer;

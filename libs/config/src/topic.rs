@@ -107,6 +107,8 @@ with_blank! {
     #[derive(Clone, Debug, PartialEq)]
     pub struct TopicConfig {
         pub cleanup_policy: CleanupPolicy,
+        /// For some partitions, the offset up to which compaction ignores the dirty ratio.
+        pub compact_to: BTreeMap<i32, i64>,
         pub compression: Compression,
         pub compression_gzip_level: i32,
         pub compression_lz4_level: i32,

@@ -28,4 +28,4 @@ pub use marker::{Marker, MarkerKind};
 #[cfg(feature = "real")]
 pub use real::{AwsCredentials, AwsKey};
 pub use session::Threads;
-pub use store::{Call, Store, is_bucket};
+pub use store::{Call, PARTIAL_FOLDER, Store, is_bucket};

@@ -19,6 +19,8 @@ use crate::{Operation, Request, Response, StoreError, StoreErrorKind, StoreResul
 
 /// A call gets its timeout once more for each such amount that its backend announces.
 const BYTES_PER_TIMEOUT: u32 = 4 << 20;
+/// In a directory, the folder that holds files until they are complete and synced.
+pub const PARTIAL_FOLDER: &str = ".partial";
 
 /// Returns whether a store's URL names a bucket and not a directory.
 pub fn is_bucket(url: &str) -> bool {
@@ -152,6 +154,21 @@ impl Store {
     /// must have only objects, and the result has the names that sort after it.
     pub fn list(&self, folder: &str, after: Option<&str>) -> StoreResult<Vec<String>> {
         self.start_list(folder, after, usize::MAX).wait()
+    }
+
+    /// Returns the names and the first bytes of the partial files that are still there after a
+    /// second, as those of a crashed writer are.
+    pub fn abandoned_files(&self) -> StoreResult<Vec<(String, Bytes)>> {
+        let names = self.list(PARTIAL_FOLDER, None)?;
+        if !names.is_empty() {
+            ottla_platform::sleep(Duration::from_secs(1));
+        }
+        let mut files = Vec::new();
+        for name in names {
+            let start = self.get(&format!("{PARTIAL_FOLDER}/{name}"), 64)?;
+            files.extend(start.filter(|it| !it.is_empty()).map(|it| (name, it)));
+        }
+        Ok(files)
     }
 
     /// Creates the directory, and removes the partial files of crashed writers.

@@ -32,10 +32,7 @@ fn fill(test: &TestReplicas, topic: &str, records: u32, keys: u32) {
             .unwrap();
     }
     test.settle();
-    test.replicas
-        .cleaner_task(Scope::All)
-        .seal(&partition)
-        .unwrap();
+    test.replicas.cleaner_task(Scope::All).seal(&partition);
 }
 
 fn run(test: &TestReplicas) {

@@ -22,6 +22,15 @@ pub struct PermittedRound<'a> {
     permit: RefCell<Permit>,
 }
 
+/// The progress of the compaction that `ottla.compact.to` requests.
+#[derive(Clone, Copy)]
+pub struct ForcedCompaction {
+    pub done_to: Offset,
+    pub(crate) end: Offset,
+    /// Whether the active segment has none of the records.
+    pub(crate) is_sealed: bool,
+}
+
 impl PermittedRound<'_> {
     /// Compacts the cleanable range. Blocks on disk I/O.
     pub fn run(
@@ -151,6 +160,21 @@ impl Partition {
             let log = inner.log().ok()?;
             let is_in_sync = assignment.isr.contains(&assignment.me);
             is_in_sync.then(|| log.log_end_offset())
+        })
+    }
+
+    /// Returns how far the log is compacted towards its offset in `ottla.compact.to`, if it has
+    /// reached that offset.
+    pub fn forced_compaction(&self) -> Option<ForcedCompaction> {
+        let end = Offset(*self.config().compact_to.get(&self.index)?);
+        self.with(|inner, effects| {
+            effects.found_nothing = true;
+            let log = inner.log().ok().filter(|it| end <= it.log_end_offset())?;
+            Some(ForcedCompaction {
+                done_to: log.compacted_to().min(end),
+                end,
+                is_sealed: log.active_segment_base() >= Some(end),
+            })
         })
     }
 

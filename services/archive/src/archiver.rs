@@ -36,6 +36,7 @@ use checker::{Checker, Checks};
 pub(crate) use coverage::facts_for_command;
 pub(crate) use location::FOLDERS;
 pub use location::prepare_location;
+pub(crate) use pruner::PRUNES_PER_RETENTION_PERIOD;
 use pruner::Pruner;
 use share::{CopyJob, CopyRequest};
 use watcher::Watcher;

@@ -27,6 +27,7 @@ mod plan;
 mod undecided;
 mod writer;
 
+pub(crate) use base::ERASING_BASES_PER_KEPT_PERIOD;
 pub use copier::Copier;
 pub use goal::Goal;
 pub(crate) use losses::BrokerFacts;

@@ -16,4 +16,5 @@ pub mod prune;
 pub mod repair;
 pub mod restore;
 pub mod settings;
+pub mod traces;
 pub mod verify;

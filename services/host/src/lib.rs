@@ -10,6 +10,7 @@ mod owner;
 mod standing;
 mod stores;
 mod tables;
+mod traces;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -79,6 +80,11 @@ impl Copies {
             schema_registry: None,
             archive: served.map(|served| Arc::new(served) as _),
             tier_store: self.stores.tier(standing),
+            stores: Some(Arc::new(traces::Searcher::new(
+                &self.local,
+                &self.stores,
+                &self.schemas,
+            ))),
             links: Some(Arc::clone(&self.links) as _),
         }
     }

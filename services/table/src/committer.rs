@@ -31,6 +31,10 @@ use crate::writer::{OwnPart, Writer};
 const SWEEPS_PER_RETENTION: u32 = 16;
 const SWEEP_INTERVAL_MAX: Duration = Duration::from_secs(3600);
 
+pub(crate) fn sweep_interval(retention: Duration) -> Duration {
+    (retention / SWEEPS_PER_RETENTION).min(SWEEP_INTERVAL_MAX)
+}
+
 pub struct Committer {
     store: TableStore,
     topic: String,
@@ -295,7 +299,7 @@ impl Committer {
     /// Deletes the files that only expired snapshots used. Fails if the newest snapshot lacks one.
     /// `in_catalog` is the oldest snapshot that another catalog may still have.
     pub fn sweep(&mut self, retention: Duration, in_catalog: Option<&Snapshot>) -> Outcome {
-        let interval = (retention / SWEEPS_PER_RETENTION).min(SWEEP_INTERVAL_MAX);
+        let interval = sweep_interval(retention);
         let is_due = self
             .swept
             .is_none_or(|at| ottla_platform::elapsed(at) >= interval);

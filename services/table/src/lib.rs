@@ -29,6 +29,7 @@ mod store;
 mod sweep;
 mod table;
 mod tags;
+pub mod traces;
 mod tracker;
 mod update;
 pub mod verify;

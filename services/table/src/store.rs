@@ -90,7 +90,8 @@ impl Tables {
     }
 
     /// Returns a clone with [a session](Store::session) of its own.
-    pub(crate) fn session(&self, name: &str) -> Tables {
+    #[must_use]
+    pub fn session(&self, name: &str) -> Tables {
         Tables {
             store: self.store.session(name, Threads::default()),
             ..self.clone()
@@ -306,6 +307,10 @@ impl TableStore {
 
     pub(crate) fn read(&self, part: Part, path: &str) -> Outcome<Bytes> {
         self.read_range(part, path, 0..FILE_BYTES_MAX)
+    }
+
+    pub(crate) fn read_if_exists(&self, part: Part, path: &str) -> Outcome<Option<Bytes>> {
+        Ok(self.objects().get(&self.path(part, path), FILE_BYTES_MAX)?)
     }
 
     /// Fails if a file of rows has changed since it was written.

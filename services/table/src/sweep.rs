@@ -45,7 +45,9 @@ pub(crate) fn sweep(
         for kept in tagged.iter().chain(expired) {
             used.extend(paths(store, part, kept)?);
         }
-        for path in stored.difference(&used) {
+        // Manifests go first. Their bounds have values of rows, and a search for a key finds only
+        // the data files.
+        for path in stored.iter().rev().filter(|it| !used.contains(*it)) {
             let version = path.split_once('/').and_then(|(_, name)| version_of(name));
             if version.is_some_and(|it| it <= last_swept) {
                 store.delete(part, path)?;

@@ -61,6 +61,12 @@ pub fn batches(mut bytes: &[u8]) -> impl Iterator<Item = RecordBatchView<'_>> {
     })
 }
 
+/// Returns the topic of the records object that begins with these bytes.
+pub fn topic_of_object(start: &[u8]) -> Option<TopicId> {
+    let id = start.strip_prefix(MAGIC)?.get(size_of_val(&VERSION)..)?;
+    Some(TopicId(uuid::Uuid::from_bytes(*id.first_chunk()?)))
+}
+
 /// An object under construction.
 #[derive(Default)]
 pub struct Draft {

@@ -36,9 +36,14 @@ pub(crate) fn produce<'a>(
         Some(id) => requester.refusal(transaction, id),
         None => Some(transaction.error()),
     };
-    topics
-        .map(|topic| of_all.or_else(|| requester.refusal_by_key(write, topic)))
-        .collect()
+    // A conditional append by keys reveals whether the log has a key.
+    let [_, read, _] = STATES;
+    let read = view.seen_records.is_some().then_some(read);
+    let refusal = |topic| {
+        let to_write = of_all.or_else(|| requester.refusal_by_key(write, topic));
+        to_write.or_else(|| requester.refusal_by_key(read?, topic))
+    };
+    topics.map(refusal).collect()
 }
 
 /// Writing to a mirror topic requires ClusterAction, because the writer chooses offsets, producer
@@ -205,10 +210,17 @@ pub(super) fn list_offsets(
 
 fn state(requester: &Requester, as_broker: Right, query: &PartitionQuery) -> Option<Refusal> {
     let [describe, read, alter] = STATES;
-    let Some(topic) = requester.image.topics.visible_by_id(query.topic_id) else {
-        return Some(Refusal::NotNow(
-            "the topic is not in this broker's metadata".to_owned(),
-        ));
+    let topic = match (
+        &query.ask,
+        requester.image.topics.visible_by_id(query.topic_id),
+    ) {
+        // A search names its topic, which may have been deleted.
+        (Query::Traces(search), _) => search.topic.as_str(),
+        (_, Some(topic)) => &*topic.name,
+        (_, None) => {
+            let why = "the topic is not in this broker's metadata";
+            return Some(Refusal::NotNow(why.to_owned()));
+        }
     };
     let (right, name) = match &query.ask {
         Query::CutPosition(_)
@@ -216,11 +228,11 @@ fn state(requester: &Requester, as_broker: Right, query: &PartitionQuery) -> Opt
         | Query::Torn(..)
         | Query::ArchivedCut(_)
         | Query::Decided(_)
-        | Query::Endings(_) => (describe, &*topic.name),
+        | Query::Endings(_) => (describe, topic),
         Query::Committing(named) => (read, named.as_str()),
         // Listing snapshots requires Read, because the list includes their digests.
-        Query::State(..) | Query::Snapshots => (read, &*topic.name),
-        Query::TakeSnapshot(_) | Query::DeleteSnapshots => (alter, &*topic.name),
+        Query::State(..) | Query::Snapshots | Query::Traces(_) => (read, topic),
+        Query::TakeSnapshot(_) | Query::DeleteSnapshots => (alter, topic),
     };
     // Brokers may run every read-only state query, because they build views and may fetch every
     // record anyway.
@@ -229,6 +241,7 @@ fn state(requester: &Requester, as_broker: Right, query: &PartitionQuery) -> Opt
         Query::TakeSnapshot(_) => "take a snapshot of",
         Query::DeleteSnapshots => "delete the snapshots of",
         Query::Snapshots => "list the snapshots of",
+        Query::Traces(_) => "search for a key in the files of",
         _ => "query the state of",
     };
     let is_allowed = is_broker || requester.has(right, name);

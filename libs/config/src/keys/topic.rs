@@ -89,6 +89,22 @@ fn throttled_replicas(text: &str) -> Result<(), GrammarError> {
     Err(GrammarError("* or a list of partition:broker pairs"))
 }
 
+fn partition_offset(item: &str) -> Option<(i32, i64)> {
+    let (partition, offset) = item.split_once(':')?;
+    let pair = (partition.parse().ok()?, offset.parse().ok()?);
+    (pair.0 >= 0 && pair.1 >= 0).then_some(pair)
+}
+
+fn partition_offsets(text: &str) -> Result<(), GrammarError> {
+    match split_list(text)
+        .iter()
+        .all(|it| partition_offset(it).is_some())
+    {
+        true => Ok(()),
+        false => Err(GrammarError("a list of partition:offset pairs")),
+    }
+}
+
 fn offset_reset(text: &str) -> Result<(), GrammarError> {
     crate::share::OffsetReset::parse(text).map(|_| ())
 }
@@ -250,6 +266,19 @@ pub const TOPIC_KEYS: &[Key] = &[
         .sets_topic(|t, v| t.min_compaction_lag_ms = v.integer()),
     inherited("min.insync.replicas", "min.insync.replicas")
         .sets_topic(|t, v| t.min_insync_replicas = v.i32()),
+    list(
+        "ottla.compact.to",
+        "",
+        "Set by `ottla state forget`: partition:offset pairs. The records before each offset are \
+         compacted as soon as they may be, whatever the dirty ratio and the age of their segment.",
+    )
+    .grammar(partition_offsets)
+    .sets_topic(|t, v| {
+        // Of several offsets for one partition, the highest comes last and stays.
+        let sorted = BTreeSet::from_iter(v.list().iter().filter_map(|it| partition_offset(it)));
+        t.compact_to.clear();
+        t.compact_to.extend(sorted);
+    }),
     inherited("ottla.durability", "ottla.durability").sets_topic(|t, v| {
         t.durability = match v.text() {
             "interval" => Durability::Interval,

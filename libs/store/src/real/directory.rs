@@ -16,10 +16,8 @@ use parking_lot::Mutex;
 
 use crate::backend::Answer;
 use crate::pending::Completion;
-use crate::{Operation, Request, Response};
+use crate::{Operation, PARTIAL_FOLDER, Request, Response};
 
-/// The folder that holds files until they are complete and synced.
-const PARTIAL: &str = ".partial";
 const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
 /// How often a write creates its folders again, which a deletion removes while they are empty.
 const FOLDER_RETRIES: usize = 8;
@@ -80,8 +78,8 @@ impl Directory {
         for folder in missing.into_iter().rev() {
             self.make_folder(folder)?;
         }
-        for name in self.list(PARTIAL, caller)? {
-            let file = root.join(PARTIAL).join(name);
+        for name in self.list(PARTIAL_FOLDER, caller)? {
+            let file = root.join(PARTIAL_FOLDER).join(name);
             let written = file.metadata().and_then(|about| about.modified());
             if written.is_ok_and(|at| at.elapsed().is_ok_and(|age| age > ABANDONED_AFTER)) {
                 if_found(fs::remove_file(file))?;
@@ -120,7 +118,7 @@ impl Directory {
         existing: Existing,
         caller: &Completion<Answer>,
     ) -> io::Result<Response> {
-        let partial = self.root.join(PARTIAL);
+        let partial = self.root.join(PARTIAL_FOLDER);
         self.make_folder(&partial)?;
         let mode = Permissions::from_mode(self.access as u32 & 0o666);
         let mut file = tempfile::Builder::new()
@@ -187,7 +185,7 @@ impl Directory {
             names.push(entry?.file_name().to_string_lossy().into_owned());
             caller.will_transfer(NAME_BYTES);
         }
-        names.retain(|name| name != PARTIAL && name != "lost+found");
+        names.retain(|name| name != PARTIAL_FOLDER && name != "lost+found");
         Ok(names)
     }
 
@@ -269,6 +267,6 @@ mod tests {
         let late = directory.put("a", &["old".into()], Existing::Replace, &abandoned);
         assert!(matches!(late, Ok(Response::Exists)));
         assert_eq!(store.get("a", 9).unwrap().unwrap(), "new");
-        assert!(store.list(PARTIAL, None).unwrap().is_empty());
+        assert!(store.list(PARTIAL_FOLDER, None).unwrap().is_empty());
     }
 }

@@ -12,7 +12,7 @@ use super::{POLL_INTERVAL_MAX, Shared, View, failure, is_left_to_watcher};
 use crate::prune::prune;
 
 /// The number of prunes per retention period. It is limited because a prune lists every partition.
-const PRUNES_PER_RETENTION_PERIOD: u32 = 30;
+pub(crate) const PRUNES_PER_RETENTION_PERIOD: u32 = 30;
 
 pub(super) struct Pruner {
     shared: Arc<Shared>,

@@ -30,7 +30,7 @@ const REQUEST_BYTES: u64 = 256 << 10;
 /// Compaction alone causes at most this many bases in the period for which backups are kept.
 const BASES_PER_KEPT_PERIOD: i64 = 4;
 /// The same, if keys have left the log for good. Each base is a copy of the log in the archive.
-const ERASING_BASES_PER_KEPT_PERIOD: i64 = 20;
+pub(crate) const ERASING_BASES_PER_KEPT_PERIOD: i64 = 20;
 /// Bases leave this many of a branch's generations to truncations.
 const SPARE_GENERATIONS: u32 = 1000;
 
@@ -88,6 +88,7 @@ impl Goal {
             let mut base = Base {
                 window_offset,
                 purged_below: purged.get(&of).copied().unwrap_or(0),
+                forced_to: bounds.forced_to,
                 ..Base::default()
             };
             if !is_due(&base, &before.base, age(&before.base), keep_ms) {
@@ -197,7 +198,7 @@ impl Goal {
 
 impl Candidate {
     fn is_compacted(&self) -> bool {
-        self.bounds.compacted_to > self.bounds.log_start
+        self.bounds.compacted_to.max(self.bounds.forced_to) > self.bounds.log_start
     }
 }
 
@@ -220,7 +221,7 @@ fn is_old(age_ms: i64, keep_ms: Option<i64>, bases_per_period: i64) -> bool {
 /// `age_ms` is the age of `old`.
 fn is_due(new: &Base, old: &Base, age_ms: i64, keep_ms: Option<i64>) -> bool {
     let has_compacted = new.window_offset > old.window_offset;
-    let has_erased = new.purged_below > old.purged_below;
+    let has_erased = new.purged_below > old.purged_below || new.forced_to > old.forced_to;
     is_outgrown(old)
         || has_compacted && is_old(age_ms, keep_ms, BASES_PER_KEPT_PERIOD)
         || has_erased && is_old(age_ms, keep_ms, ERASING_BASES_PER_KEPT_PERIOD)
@@ -251,7 +252,7 @@ fn purged_offsets(
     let mut from = BTreeMap::new();
     for Candidate { task, bounds, .. } in candidates.iter().filter(|one| one.is_compacted()) {
         topics.insert(task.topic.clone());
-        let end = bounds.compacted_to.min(task.end);
+        let end = bounds.compacted_to.max(bounds.forced_to).min(task.end);
         from.insert(task.at(), end - 1);
     }
     let mut purged = BTreeMap::new();

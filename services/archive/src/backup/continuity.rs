@@ -331,7 +331,7 @@ impl Goal {
                 self.fail(topic_id, error);
             } else if let Some(base) = self.bases.get_mut(&of) {
                 // The new leader may have compacted less.
-                (base.window_offset, base.purged_below) = (0, 0);
+                (base.window_offset, base.purged_below, base.forced_to) = (0, 0, 0);
             } else if self.renewed.contains_key(&of) {
                 let why = "its leader changed while it was copied again";
                 self.fail(topic_id, unfinished(&task, why));

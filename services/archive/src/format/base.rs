@@ -20,6 +20,9 @@ pub struct Base {
     pub window_offset: i64,
     /// The offset below which tombstones had expired by then, or 0 if that is unknown.
     pub purged_below: i64,
+    /// How far the compaction that `ottla.compact.to` requests had finished by then.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub forced_to: i64,
     /// Whether the leader changed after the replaced backup, and its log was shown to continue it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub continues_backup: bool,
@@ -29,6 +32,10 @@ pub struct Base {
 pub struct Volume {
     pub objects: u64,
     pub size_bytes: u64,
+}
+
+fn is_zero(offset: &i64) -> bool {
+    *offset == 0
 }
 
 impl Volume {

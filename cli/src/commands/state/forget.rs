@@ -1,0 +1,169 @@
+//! `ottla state forget`: the arguments, the output and the exit codes of [`ottla_admin::forget`].
+
+use clap::Args;
+use ottla_admin::forget::{Plan, Survey, UNSEEN};
+use ottla_client::producer::Producer;
+use ottla_protocol::schema_id::SchemaId;
+use ottla_registry::encoder::Encoder;
+use ottla_state::time_text;
+use ottla_state::traces::{Scope, Search, Status, Trace};
+
+use super::read::{decoded, key_encodings};
+use crate::arguments::ClientArgs;
+use crate::commands::produce::counted;
+use crate::fault::{Exit, Fault, Outcome};
+use crate::output::{OutputFormat, notice, table};
+use crate::registry::archived::Schemas;
+use crate::registry::encoding::KeySchemaArgs;
+
+#[derive(Debug, Args)]
+pub(crate) struct ForgetArgs {
+    /// Name of the topic; deleted topics of this name are searched too
+    topic: String,
+    /// The key
+    #[arg(allow_negative_numbers = true)]
+    key: String,
+    /// The key is given in base64, and only these exact bytes count
+    #[arg(long, conflicts_with = "key_schema")]
+    base64: bool,
+    #[command(flatten)]
+    schema: KeySchemaArgs,
+    /// Write the tombstones, and have them compacted as soon as the topic's settings allow
+    #[arg(short, long)]
+    yes: bool,
+    /// Succeed only if every place was reached, and none has a value of the key
+    #[arg(long, conflicts_with = "yes")]
+    check: bool,
+}
+
+impl ForgetArgs {
+    fn search(&self, client: &ClientArgs) -> Outcome<Search> {
+        let typed = decoded(&self.key, self.base64)?;
+        let encoders = self.schema.encoders(client, || Schemas::Registry)?;
+        let mut keys = key_encodings(&encoders, &typed, Encoder::encode)?;
+        let bare_from = (!keys.is_empty()).then_some(keys.len());
+        keys.extend(key_encodings(&encoders, &typed, Encoder::encode_bare)?);
+        if keys.is_empty() {
+            keys.push(typed);
+        }
+        // A version into which the key does not fit may have it under other field names.
+        let fits = |one: &&Encoder| {
+            keys.iter()
+                .any(|key| key.starts_with(&SchemaId::prefix(one.id)))
+        };
+        Ok(Search {
+            topic: self.topic.clone(),
+            schema_ids: (!self.base64)
+                .then(|| encoders.iter().filter(fits).map(|it| it.id).collect()),
+            keys,
+            bare_from,
+            scope: Scope::Disks,
+            drops_unused: self.yes || self.check,
+        })
+    }
+}
+
+pub(super) fn run(args: &ForgetArgs, client: &ClientArgs) -> Outcome {
+    let search = args.search(client)?;
+    let mut cluster = client.connect()?;
+    let survey = Survey::of(&mut cluster, &search)?;
+    let plan = Plan::of(&survey);
+    if args.yes {
+        plan.apply(&mut cluster, Producer::new(client.connect()?), &search)?;
+    }
+    let lacks_plan = |trace: &Trace| args.check && plan.is_needed_for(trace);
+    let gone_ms = |trace: &Trace| plan.gone_ms(&survey, trace).filter(|_| !lacks_plan(trace));
+    let values = |trace: &Trace| match trace.status {
+        Status::Has(count) => Some(count),
+        _ => None,
+    };
+    let table = table! {
+        for (broker, trace) in &survey.traces;
+        "place" => trace.place.name(),
+        "broker" => broker,
+        "status" => trace.status.name(),
+        "values" => values(trace),
+        "gone_by" => gone_ms(trace).map(time_text),
+        "waits_for" => if lacks_plan(trace) { "this command with --yes" } else { &trace.note },
+        "location" => trace.location,
+    };
+    if !table.is_empty() || !matches!(client.output, OutputFormat::Table) {
+        table.print(client.output);
+    }
+    if table.is_empty() {
+        notice!("no value of the key was found");
+    }
+    print_coverage(&survey);
+    print_plan(&plan, args.yes);
+
+    let traces = || survey.traces.iter().map(|it| &it.1);
+    let places = |is_meant: &dyn Fn(&Trace) -> bool| {
+        let count = traces().filter(|it| is_meant(it)).count() as u64;
+        (count > 0).then(|| counted(count, "place"))
+    };
+    if let Some(places) = places(&|it| args.check && values(it).is_some()) {
+        return Err(Fault::new(
+            "E1780",
+            Exit::Unhealthy,
+            format!("the key still has a value in {places}"),
+        ));
+    }
+    let is_unknown = |it: &Trace| {
+        args.check || it.status == Status::NotReached || args.yes && it.status == Status::MayHave
+    };
+    if let Some(places) = places(&is_unknown) {
+        return Err(Fault::new(
+            "E1781",
+            Exit::Partial,
+            format!("{places} could not be searched completely"),
+        ));
+    }
+    if let Some(places) = places(&|it| args.yes && gone_ms(it).is_none()) {
+        return Err(Fault::new(
+            "E1782",
+            Exit::Partial,
+            format!("no time is set for the removal from {places}"),
+        ));
+    }
+    if let Some(time_ms) = traces().filter_map(gone_ms).max().filter(|_| args.yes) {
+        notice!(
+            "the values will be gone by {}; confirm that with --check",
+            time_text(time_ms)
+        );
+    }
+    Ok(())
+}
+
+fn print_coverage(survey: &Survey) {
+    let mut searched = vec![counted(survey.brokers.len() as u64, "broker")];
+    searched.extend(survey.stores.iter().map(|scope| match scope {
+        Scope::Archive => "the archive with the tier".to_owned(),
+        _ => "the tables".to_owned(),
+    }));
+    notice!(
+        "searched: {}; the key index holds no values",
+        searched.join(", ")
+    );
+    notice!("not visible from here: {UNSEEN}");
+}
+
+fn print_plan(plan: &Plan, is_applied: bool) {
+    let partitions = &plan.compactions;
+    let noun = if partitions.len() == 1 {
+        "partition"
+    } else {
+        "partitions"
+    };
+    let list = Vec::from_iter(partitions.keys().map(ToString::to_string)).join(", ");
+    let tombstones = counted(plan.tombstones.len() as u64, "tombstone");
+    match (partitions.is_empty(), is_applied) {
+        (true, true) => notice!("nothing was written to the topic"),
+        (true, false) => {}
+        (false, true) => {
+            notice!("wrote {tombstones}, and requested the compaction of {noun} {list}")
+        }
+        (false, false) => {
+            notice!("--yes writes {tombstones}, and requests the compaction of {noun} {list}")
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! Looks for a key in record batches.
+
+use ottla_protocol::batch::RecordBatchView;
+use ottla_protocol::record::{RecordError, RecordLimits, RecordRef, Records};
+use ottla_protocol::schema_id::{Part, SchemaId};
+
+use super::{Gone, KeyOffsets, Place, Search, Status, Trace};
+
+/// What some files have of a key.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Finding {
+    pub values: u64,
+    pub last_values: KeyOffsets,
+    /// The last tombstones outside transactions.
+    pub tombstones: KeyOffsets,
+    /// The largest timestamp of the records of all keys.
+    pub newest_ms: i64,
+    /// Why there may be further values.
+    pub doubt: Option<String>,
+}
+
+fn raise(offsets: &mut KeyOffsets, key: usize, offset: i64) {
+    let last = offsets.entry(key).or_insert(offset);
+    *last = offset.max(*last);
+}
+
+impl Finding {
+    pub fn is_clean(&self) -> bool {
+        self.values == 0 && self.doubt.is_none()
+    }
+
+    pub fn add_doubt(&mut self, why: impl ToString) {
+        self.doubt.get_or_insert_with(|| why.to_string());
+    }
+
+    pub fn add(&mut self, other: &Finding) {
+        self.values += other.values;
+        self.newest_ms = self.newest_ms.max(other.newest_ms);
+        other.doubt.iter().for_each(|why| self.add_doubt(why));
+        for (key, offset) in &other.last_values {
+            raise(&mut self.last_values, *key, *offset);
+        }
+        for (key, offset) in &other.tombstones {
+            raise(&mut self.tombstones, *key, *offset);
+        }
+    }
+
+    /// Searches whole batches, which may be followed by zeros.
+    pub fn read(&mut self, search: &Search, mut bytes: &[u8], limits: RecordLimits) {
+        while let Ok(batch) = RecordBatchView::parse(bytes) {
+            bytes = &bytes[batch.size_bytes()..];
+            if let Err(error) = self.read_batch(search, batch, limits) {
+                let offset = batch.base_offset().0;
+                self.add_doubt(format_args!(
+                    "the batch at offset {offset} cannot be read: {error}"
+                ));
+            }
+        }
+        if bytes.iter().any(|byte| *byte != 0) {
+            self.add_doubt("some bytes are not part of a whole batch");
+        }
+    }
+
+    fn read_batch(
+        &mut self,
+        search: &Search,
+        batch: RecordBatchView<'_>,
+        limits: RecordLimits,
+    ) -> Result<(), RecordError> {
+        let batch = batch.check()?;
+        self.newest_ms = self.newest_ms.max(batch.header().max_timestamp);
+        if batch.is_control() {
+            return Ok(());
+        }
+        let mut records = Records::of(batch, limits)?;
+        while let Some(record) = records.next_ref() {
+            let record = record?;
+            let Some(key) = record.key() else { continue };
+            match (search.keys.iter().position(|it| it == key), record.value()) {
+                (Some(index), Some(_))
+                    if search.bare_from.is_none_or(|it| index < it)
+                        || id_header(&record).is_some() =>
+                {
+                    self.values += 1;
+                    raise(&mut self.last_values, index, record.offset.0);
+                }
+                (Some(index), None) if !batch.is_transactional() => {
+                    raise(&mut self.tombstones, index, record.offset.0);
+                }
+                (None, Some(_)) if self.doubt.is_none() => {
+                    self.doubt = other_encoding(search, key, &record);
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns where tombstones must be to remove the values, if none below `lowest` does.
+    pub fn needs(&self, lowest: i64) -> KeyOffsets {
+        let all = self.last_values.iter();
+        all.map(|(key, offset)| (*key, lowest.max(offset.saturating_add(1))))
+            .collect()
+    }
+
+    /// Returns a trace of the values, if there are any, and then one of the doubt.
+    pub fn traces(&self, place: Place, location: &str, gone: Gone, note: &str) -> Vec<Trace> {
+        let has = (self.values > 0).then(|| Trace {
+            gone,
+            ..Trace::new(place, location, Status::Has(self.values), note)
+        });
+        let doubt = self
+            .doubt
+            .iter()
+            .map(|why| Trace::new(place, location, Status::MayHave, why));
+        has.into_iter().chain(doubt).collect()
+    }
+}
+
+fn id_header<'r>(record: &RecordRef<'r>) -> Option<&'r [u8]> {
+    let name = Part::Key.header().as_bytes();
+    record.headers().filter(|it| it.0 == name).last()?.1
+}
+
+/// Returns why a key with other bytes may be the one that the user means.
+fn other_encoding(search: &Search, key: &[u8], record: &RecordRef<'_>) -> Option<String> {
+    const EXACT: &str = "or --base64 for exact bytes";
+    let known = search.schema_ids.as_ref()?;
+    let header = id_header(record);
+    match SchemaId::split(header.unwrap_or(key)) {
+        Some((SchemaId::Number(id @ 1..), _)) if !known.contains(&id) => {
+            return Some(format!(
+                "some keys have the schema {id}: use --key-schema SUBJECT, {EXACT}"
+            ));
+        }
+        Some((SchemaId::Guid(id), _)) if known.is_empty() || header.is_none() => {
+            return Some(format!(
+                "some keys have the schema {id}: use --key-schema SUBJECT, {EXACT}"
+            ));
+        }
+        _ => {}
+    }
+    let is_visible = |byte: &&u8| !byte.is_ascii_whitespace();
+    let is_similar = |own: &Vec<u8>| {
+        own.iter()
+            .filter(is_visible)
+            .eq(key.iter().filter(is_visible))
+    };
+    (key.ends_with(b"}") && search.keys.iter().any(is_similar)).then(|| {
+        let offset = record.offset.0;
+        format!("the key at offset {offset} differs only in spaces: forget it with --base64")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::batch::{BatchBuilder, Compression};
+
+    use super::*;
+
+    fn batch(mut builder: BatchBuilder, key: &[u8]) -> Vec<u8> {
+        builder.append(1, Some(key), Some(b"secret"), &[]);
+        builder.append(2, Some(key), None, &[]);
+        builder.build().unwrap().bytes().to_vec()
+    }
+
+    fn find(key: &[u8], schema_ids: Option<&[i32]>, bytes: &[u8]) -> Finding {
+        let search = Search {
+            keys: vec![key.to_vec()],
+            schema_ids: schema_ids.map(|ids| ids.iter().copied().collect()),
+            ..Search::default()
+        };
+        let mut finding = Finding::default();
+        finding.read(&search, bytes, RecordLimits::default());
+        finding
+    }
+
+    #[test]
+    fn no_changed_or_missing_byte_hides_a_value() {
+        for codec in Compression::ALL {
+            let bytes = batch(BatchBuilder::new().compression(codec), b"k");
+            let padded = [&bytes[..], &[0; 100]].concat();
+            assert!(find(b"other", None, &padded).is_clean());
+            assert_eq!(find(b"k", None, &padded).needs(0), [(0, 1)].into());
+            for at in 0..bytes.len() {
+                for bit in 0..8 {
+                    let mut changed = bytes.clone();
+                    changed[at] ^= 1 << bit;
+                    assert!(!find(b"k", None, &changed).is_clean());
+                }
+                assert!(at < 12 || !find(b"k", None, &bytes[..at]).is_clean());
+            }
+        }
+    }
+
+    #[test]
+    fn a_tombstone_that_may_be_aborted_does_not_count() {
+        for (is_transactional, count) in [(false, 1), (true, 0)] {
+            let bytes = batch(BatchBuilder::new().transactional(is_transactional), b"k");
+            let finding = find(b"k", None, &bytes);
+            assert_eq!((finding.values, finding.tombstones.len()), (1, count));
+        }
+    }
+
+    #[test]
+    fn a_key_that_may_have_another_encoding_is_a_doubt() {
+        let encoded = batch(BatchBuilder::new(), b"\0\0\0\0\x07\x02k");
+        assert!(!find(b"k", Some(&[6]), &encoded).is_clean());
+        assert!(find(b"k", Some(&[7]), &encoded).is_clean());
+        assert!(find(b"k", None, &encoded).is_clean());
+        let spaced = batch(BatchBuilder::new(), br#"{"id": 1}"#);
+        assert!(!find(br#"{"id":1}"#, Some(&[]), &spaced).is_clean());
+        assert!(find(br#"{"id":2}"#, Some(&[]), &spaced).is_clean());
+    }
+}
