@@ -92,7 +92,9 @@ HTTPS=$SCHEMAS is 403 - /subjects/salaries-value/versions -H "$(bearer 3600)"
 while read -r method path; do
     is 403 reader "$path" -X "$method"
 done < <(grep -E 'salaries|/api/v1|groups/1$' <<<"$routes" |
-    grep -vE '^PATCH|/(produce|consume|queues)/|diff|session|/(revert|trim|partitions)$')
+    grep -vE '^PATCH|/(produce|consume|queues)/|diff|session|/(revert|undo|trim|partitions|time)$')
+is 403 reader /state/salaries/undo -d '{"from": "0:0", "to": "0:1"}'
+is 403 reader /produce/salaries/plan -d '{"key": "k", "value": "v"}'
 is 403 reader /state/salaries/revert -d '{"at": "0:0"}'
 is 403 reader /admin/topics/salaries/trim -d '{}'
 is 403 reader /admin/topics/salaries/partitions -d '{"total": 9}'
@@ -116,6 +118,9 @@ denied DELETE /admin/topics/shop-orders/trim -d '{}'
 denied DELETE /admin/topics/shop-orders/trim -d '{"dry_run": true}'
 denied ALTER /admin/topics/shop-orders/partitions -d '{"total": 9}'
 denied DELETE /admin/consumer-groups/shop -X DELETE
+denied DESCRIBE_CONFIGS /admin/consumer-groups/shop/config
+denied ALTER_CONFIGS /admin/consumer-groups/shop/config -X PATCH \
+    -d '{"share.delivery.count.limit": 3}'
 denied DESCRIBE /admin/transactions/other -X DELETE
 
 # A cookie stands for a login until the logout, and another site cannot use it.

@@ -219,7 +219,7 @@ pub(crate) const ROUTES: &[Route] = &[
             "Undoes the chosen writes of a period field by field, in one transaction, and keeps \
              all other changes. It needs the rights of a revert.",
         )
-        .body::<state::undo::Writes>(r#"{"from": "0:0,1:0,2:0", "dry_run": true}"#)
+        .body::<state::undo::Writes>(r#"{"from": "0:0,1:0,2:0", "to": "latest", "dry_run": true}"#)
         .answers(&[
             (200, "the changes that were made, or would be in a dry run"),
             (409, "nothing was undone: a key has a newer record, or the plan has changed"),
@@ -407,7 +407,7 @@ pub(crate) const ROUTES: &[Route] = &[
     route("POST", "/admin/topics/{topic}/partitions", || post(topics::change::add_partitions))
         .help("Adds partitions to a topic. This cannot be undone.")
         .body::<topics::change::Partitions>(r#"{"total": 4}"#)
-        .answers(&[(204, "the partitions are added")]),
+        .answers(&[(204, "the partitions are added"), (409, "the number is too large")]),
     route("GET", "/admin/transactions", || get(transactions::list))
         .help("The open transactions whose ids the user may describe.")
         .result::<transactions::Transactions>(r#"{"transactions":[],"more":0}"#),

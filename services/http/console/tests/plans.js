@@ -233,7 +233,7 @@ test("conditions narrow a state, and then only chosen keys can be reverted", asy
 });
 
 test("a queue gets a dead-letter topic, and its failed jobs are sent again", async () => {
-  const group = encodeURIComponent(MARKUP);
+  const group = encodeURIComponent(`workers ${MARKUP}`);
   const queue = `/queues/${group}/jobs`;
   const take = async () => {
     for (;;) {

@@ -6,6 +6,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use ottla_admin::trim::{self, Before};
 use ottla_client::topics;
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::TopicId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -31,8 +32,12 @@ pub(crate) async fn add_partitions(
 ) -> Answer<Response> {
     node.ask(move |cluster| {
         refuse_own(cluster, "adding partitions to", &topic)?;
-        topics::add_partitions(cluster, &topic, total, dry_run.0)
-            .map_err(|error| cluster.lacking(error, "ALTER", &topic))?;
+        topics::add_partitions(cluster, &topic, total, dry_run.0).map_err(|error| {
+            match error.code {
+                Some(ErrorCode::POLICY_VIOLATION) => error.hint("ask for fewer partitions"),
+                _ => cluster.lacking(error, "ALTER", &topic),
+            }
+        })?;
         Ok(dry_run.done())
     })
     .await
