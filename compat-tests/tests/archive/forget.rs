@@ -399,7 +399,7 @@ mod long {
         let proxy = Proxy::start(s3.port)?;
         let broker = Broker::start_ours(|settings| {
             to_bucket(settings, proxy.port)
-                .with("ottla.archive.options", "retries=0")
+                .with("ottla.archive.options", "timeout_ms=2000,retries=0")
                 .with("ottla.archive.keep.ms", 1000)
         })?;
         let b = broker.bootstrap();
