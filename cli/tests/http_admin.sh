@@ -377,6 +377,9 @@ demo() {
         .["demo-shipping"] > 100 and (.["demo-billing"] | . != null and . < 20)'
     eventually '/api/v1/topics/demo-accounts/records?filter=credit_limit=0' \
         '.records | length >= 14'
+    local undo='/state/demo-accounts/undo?from=0:0,1:0,2:0&headers=source=limit-job'
+    is 200 "$undo&dry_run" -X POST
+    holds '.keys == 14 and .conflicts == 0 and all(.changes[]; .field == ".credit_limit")'
 }
 
 "$1"

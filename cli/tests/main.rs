@@ -21,6 +21,7 @@ mod http;
 mod http_admin;
 mod http_login;
 mod image;
+mod import;
 mod leaders;
 mod messages;
 mod mirror;
@@ -43,6 +44,7 @@ mod topic;
 mod tour;
 mod transactions;
 mod tree;
+mod undo;
 
 const OTTLA: &str = env!("CARGO_BIN_EXE_ottla");
 

@@ -56,8 +56,24 @@ fn only_the_chosen_fields_go_back_and_a_conflict_needs_a_side() {
 fn an_undo_of_all_writes_restores_the_digest() {
     require!(JQ);
     let sh = after_a_faulty_job();
-    sh.run("put t c= d=new; put t -p 0 a=x; put t -p 1 a=y; ottla state undo t --from $(<good) -y");
-    assert_eq!(sh.run("digest t"), sh.run("digest t --at $(<good)"));
+    sh.run("put t c= d=new; put t -p 0 a=x; put t -p 1 a=y");
+    sh.run("ottla state undo t --from $(<good) --to now -y");
+    let digest = "digest t --without-headers";
+    sh.prints(digest, &sh.run(&format!("{digest} --at $(<good)")));
+}
+
+#[test]
+fn the_undo_of_a_second_job_does_not_bring_the_first_one_back() {
+    require!(JQ);
+    let sh = Shell::new();
+    sh.prints(
+        r#"create t -p 1; put t k='{"a":1,"b":1}'
+        put t -H job=a k='{"a":0,"b":1}'; put t -H job=b k='{"a":0,"b":0}'
+        for header in job=a job=b ottla-undo=0:1; do
+            ottla state undo t --from 0:1 -H $header -y >&2; dump t
+        done | paste -sd' '"#,
+        r#"k={"a":1,"b":0} k={"a":1,"b":1} k={"a":0,"b":0}"#,
+    );
 }
 
 #[test]
@@ -72,7 +88,7 @@ fn an_undo_that_is_not_safe_changes_nothing() {
     sh.tells(4, &format!("{undo} $(<plan) -y"), "E1761");
     sh.tells(
         3,
-        "ottla state undo t --from 2020-01-01 -y",
+        "ottla state undo t --from 2020-01-01 --to now -y",
         "the oldest cut is 20",
     );
     sh.tells(
@@ -84,6 +100,21 @@ fn an_undo_that_is_not_safe_changes_nothing() {
         2,
         &format!("{undo} --field 'items[0]' -y"),
         "name the whole array",
+    );
+    sh.tells(
+        2,
+        "ottla state undo t --from $(<good) -y",
+        "needs the end of its period",
+    );
+    sh.tells(
+        2,
+        "ottla state undo t --from 0:0 --to now -y",
+        "the topic has 2",
+    );
+    sh.tells(
+        0,
+        &format!("{undo} --field limt -y"),
+        "no chosen write has changed",
     );
     sh.prints("digest t", &before);
     let open = format!("open_transaction t; echo c=1 >&7; await '{undo} 2>&1 | grep \"an open\"'");
@@ -103,7 +134,7 @@ fn a_part_of_a_transaction_is_reported() {
         "create t -p 2; create other; put t a=1 b=1; put other a=1; now >good
         put t --transactional-id job a=2 b=2; put other a=2; await 'dump t | grep b=2'; now >end",
     );
-    let undo = "ottla state undo t --from $(<good)";
+    let undo = "ottla state undo t --from $(<good) --to now";
     assert!(!sh.ends(0, undo)[1].contains("transaction"));
     sh.tells(
         0,
@@ -114,7 +145,7 @@ fn a_part_of_a_transaction_is_reported() {
     sh.run("ottla state revert t other --at $(<good) -y");
     sh.tells(
         0,
-        "ottla state undo t --from $(<end)",
+        "ottla state undo t --from $(<end) --to now",
         "changes of it remain in \"other\"",
     );
 }
@@ -163,7 +194,15 @@ fn values_with_schemas_are_merged_and_keep_their_newest_schema() {
         echo "{\"key\":\"a\",\"value\":{\"base64\":\"$value\"}}" | ottla produce proto -i json"#,
     );
     let undo = "ottla state undo proto --from $(<good) --to $(<end) -y";
-    sh.tells(7, undo, "fields that its schema lacks");
+    sh.tells(7, undo, "no schema decodes completely");
+    // The encoding omits an empty map.
+    sh.prints(
+        r#"echo 'syntax = "proto3"; message M { map<string, int32> m = 1; }' >m.proto
+        create m -p 1; ottla schema create m-value m.proto >&2
+        put m --value-schema m-value k={} k='{"m":{"bad":1}}' k='{"m":{"bad":1,"good":2}}'
+        ottla state undo m --from 0:1 --to 0:2 -y >&2; dump m --decode"#,
+        r#"k={"m":{"good":2}}"#,
+    );
 }
 
 #[test]
@@ -183,7 +222,7 @@ fn blame_names_removed_fields_and_admits_missing_history() {
     let since = "@$(ottla state blame t k -o ndjson | jq -s '.[1].since')";
     sh.tells(
         0,
-        &format!("ottla state undo t --from {since}"),
+        &format!("ottla state undo t --from {since} --to now"),
         "the writes at exactly",
     );
     sh.run("ottla topic trim t --before 1 --yes");

@@ -11,7 +11,7 @@ pub enum Fields {
     NoSchema,
     /// The value as JSON, in the form that [`ValueCodec::encode_like`] takes.
     Json(String),
-    /// The value seems to have a schema id, but no such schema decodes it.
+    /// The value seems to have a schema id, but no such schema decodes all of it.
     Undecodable,
     /// The registry cannot be asked.
     Unavailable,
@@ -21,7 +21,6 @@ pub trait ValueCodec: Send {
     /// Decodes a record for a filter or for display, as far as that is possible.
     fn decoded(&mut self, topic: &str, entry: &Entry) -> Decoded;
     fn fields(&mut self, topic: &str, entry: &Entry) -> Fields;
-    /// Encodes `json` with the schema and the framing of the value of `like`. It fails if that
-    /// value has content which its JSON lacks.
+    /// Encodes `json` with the schema and the framing of the value of `like`.
     fn encode_like(&mut self, topic: &str, like: &Entry, json: &str) -> Result<Vec<u8>, String>;
 }

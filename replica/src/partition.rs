@@ -116,6 +116,12 @@ pub enum PartitionError {
     TransactionEnded,
     #[error("the log ends at {0}, not where its writer expected")]
     EndsElsewhere(Offset),
+    #[error("a key of the batch has a record at offset {0}, which its writer has not seen")]
+    KeyWritten(Offset),
+    #[error("the records that the writer has not seen cannot be checked: {0}")]
+    Unchecked(String),
+    #[error("the log grew too much while the keys of the batch were checked; try again")]
+    Overtaken,
     #[error(
         "the topic is a mirror (see its ottla.mirror.of) and takes no records from producers: \
          write to its source, promote it with `ottla link promote`, or let its restore finish"

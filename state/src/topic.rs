@@ -10,6 +10,7 @@ pub mod foreign;
 mod horizon;
 mod key;
 mod mirror;
+mod origins;
 mod pages;
 mod resolved_cut;
 mod snapshots;

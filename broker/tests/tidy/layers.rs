@@ -72,7 +72,12 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     (
         "services/registry",
-        &["ottla-protocol", "ottla-client", "ottla-schema"],
+        &[
+            "ottla-protocol",
+            "ottla-client",
+            "ottla-schema",
+            "ottla-state",
+        ],
     ),
     (
         "services/table",
@@ -105,6 +110,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "client/admin",
         &[
+            "ottla-coordinator",
             "ottla-protocol",
             "ottla-security",
             "ottla-state",
@@ -261,6 +267,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "testing/sim",
         &[
+            "ottla-registry",
             "ottla-platform",
             "ottla-service",
             "ottla-client",

@@ -148,7 +148,13 @@ impl Fields {
             self.removed = BTreeMap::from([(String::new(), deletion)]);
             return;
         }
-        for (path, value) in leaves(json) {
+        let leaves = leaves(json);
+        // A value that has no visible fields does not show that the earlier ones were removed.
+        if leaves.get("").is_some_and(|whole| *whole != b"{}") {
+            before.retain(|path, _| path.is_empty());
+            self.removed.clear();
+        }
+        for (path, value) in leaves {
             let depth = usize::from(!path.is_empty());
             let unchanged = before.remove(&path);
             let unchanged = unchanged.filter(|(old, _)| is_same(Some(old), Some(value), depth));

@@ -47,7 +47,8 @@ export function blame(topic, base64) {
     fill(
       list,
       table(answer.fields, COLUMNS),
-      answer.more_fields > 0 && h("p", "faint", `${count(answer.more_fields)} more are not listed.`),
+      answer.more_fields > 0 &&
+        h("p", "faint", `${count(answer.more_fields)} more are not listed.`),
     );
   });
 }

@@ -279,8 +279,16 @@ impl Schema {
         }
     }
 
-    /// Encodes a changed version of the payload `like`. It fails if `like` has content that its
-    /// JSON does not show, as Protobuf's unknown fields are.
+    /// Like [`Schema::decode`], for [`Schema::encode_like`]. It includes Protobuf's defaults and
+    /// empty maps, and fails if a message has unknown fields, because the JSON would lose them.
+    pub fn decode_for_editing(&self, payload: &[u8]) -> Result<String, Invalid> {
+        match &self.0 {
+            Parsed::Protobuf(one) => one.decode_for_editing(payload),
+            _ => self.decode(payload),
+        }
+    }
+
+    /// Encodes a changed version of the payload `like`.
     pub fn encode_like(&self, like: &[u8], json: &str) -> Result<Vec<u8>, Invalid> {
         match &self.0 {
             Parsed::Protobuf(one) => one.encode_like(like, json),

@@ -108,8 +108,12 @@ impl Protobuf {
         catching_panics(|| record::decode(&self.file, payload, to_json::line_with_defaults))
     }
 
+    pub(crate) fn decode_for_editing(&self, payload: &[u8]) -> Result<String, Invalid> {
+        catching_panics(|| record::decode(&self.file, payload, to_json::line_for_editing))
+    }
+
     pub(crate) fn encode_like(&self, like: &[u8], json: &str) -> Result<Vec<u8>, Invalid> {
-        catching_panics(|| record::encode_like(&self.file, like, json, to_json::line))
+        catching_panics(|| record::encode_like(&self.file, like, json))
     }
 
     pub(crate) fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, Invalid> {

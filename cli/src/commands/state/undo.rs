@@ -29,14 +29,10 @@ pub(crate) struct UndoArgs {
     /// given), after this age (15m), or from these offsets on (0:120,1:98)
     #[arg(long, value_name = "CUT", allow_hyphen_values = true)]
     from: String,
-    /// Undo the writes up to and including this time, or before these offsets
-    #[arg(
-        long,
-        value_name = "CUT",
-        default_value = "latest",
-        allow_hyphen_values = true
-    )]
-    to: String,
+    /// Undo the writes up to and including this time, before these offsets, or up to latest
+    /// [default with --header or --producer-id: latest]
+    #[arg(long, value_name = "CUT", allow_hyphen_values = true)]
+    to: Option<String>,
     /// Only writes with this header. If it is repeated, all must be present
     #[arg(short = 'H', long, value_name = "NAME=VALUE")]
     header: Vec<Header>,
@@ -71,7 +67,6 @@ pub(crate) struct UndoArgs {
 pub(super) fn run(args: &UndoArgs, client: &ClientArgs) -> Outcome {
     let topic = &args.topic;
     let from = cut::parse(&args.from)?;
-    let to = cut::parse(&args.to)?;
     let choice = Choice {
         prefix: args.prefix.bytes()?,
         headers: args.header.clone(),
@@ -79,6 +74,10 @@ pub(super) fn run(args: &UndoArgs, client: &ClientArgs) -> Outcome {
         filter: parse_conditions(&args.conditions)?,
         fields: args.field.clone(),
     };
+    let to = args
+        .to
+        .as_deref()
+        .map_or_else(|| choice.default_end(), cut::parse)?;
     let mut session = Session::open(client)?;
     let period = session.ask(|brokers| Period::resolve(brokers, topic, &from, &to));
     let undo = Undo {

@@ -2,7 +2,7 @@
 
 use ottla_client::cluster::Cluster;
 use ottla_client::cluster::transactions::Transactions;
-use ottla_client::error::Outcome;
+use ottla_client::error::{Error, Outcome, Reason};
 use ottla_client::producer::Producer;
 use ottla_protocol::batch::Compression;
 
@@ -24,6 +24,14 @@ pub fn warning_if_uncompacted(cluster: &mut Cluster, topic: &str) -> Option<Stri
              appended records and tombstones as new events"
         )
     })
+}
+
+/// Replaces the usual hint for a fenced producer, because the user cannot choose the id.
+pub(super) fn explained(error: Error) -> Error {
+    match error.reason {
+        Reason::ProducerFenced => error.hint("run one undo or revert of a topic at a time"),
+        _ => error,
+    }
 }
 
 /// It is aborted when it is dropped without a commit.
@@ -65,7 +73,7 @@ impl Transaction {
     /// After an error, the transaction may or may not be committed.
     pub fn commit(mut self) -> Outcome<Committed> {
         self.is_open = false;
-        self.producer().end_transaction(true)?;
+        self.producer().end_transaction(true).map_err(explained)?;
         Ok(Committed {
             id: std::mem::take(&mut self.id),
         })

@@ -11,6 +11,7 @@ mod replay;
 mod report;
 
 use ottla_client::cluster::Cluster;
+use ottla_client::cut;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::record::Record;
 use ottla_client::record::brief::quoted;
@@ -26,8 +27,9 @@ pub use period::Period;
 pub use replay::{Action, FieldChange};
 pub use report::{Line, Report};
 
-use super::transaction::{Committed, Transaction, warning_if_uncompacted};
+use super::transaction::{Committed, Transaction, explained, warning_if_uncompacted};
 use crate::version::ORIGINS_LEVEL;
+use choice::UNDO_HEADER;
 use newer::Appended;
 use partial::Coverage;
 use passes::{KeyPlan, Pass, Passes};
@@ -89,7 +91,7 @@ impl Undo {
             }
             let plans = std::mem::take(&mut pass.plans);
             match &mut transaction {
-                Some(transaction) => append(plans, &cut.topic, transaction, &mut appended)?,
+                Some(transaction) => append(plans, &self.period, transaction, &mut appended)?,
                 None => drop(plans),
             }
             let Some(first) = pass.next else { break };
@@ -101,13 +103,26 @@ impl Undo {
             );
         }
         Ok(Prepared {
-            warnings: self.period.warnings.clone(),
+            warnings: self.warnings(&records, &tally),
             records,
             has_origins,
             tally,
             coverage,
             appended,
         })
+    }
+
+    fn warnings(&self, records: &Records, tally: &Tally) -> Vec<String> {
+        let mut warnings = self.period.warnings.clone();
+        if records.ends_in_transaction {
+            let warning = "a transaction is open at the end of the period, and is not undone";
+            warnings.push(warning.to_owned());
+        }
+        if !self.choice.fields.is_empty() && tally.report().writes == 0 {
+            let warning = "no chosen write has changed such a field; a path cannot enter an array";
+            warnings.push(warning.to_owned());
+        }
+        warnings
     }
 
     /// Refuses an invalid request. Returns whether the brokers name the producers of records.
@@ -157,7 +172,7 @@ impl Undo {
 
 fn append(
     mut plans: Vec<KeyPlan>,
-    topic: &str,
+    period: &Period,
     transaction: &mut Transaction,
     appended: &mut Appended,
 ) -> Outcome {
@@ -171,14 +186,20 @@ fn append(
     if plans.is_empty() {
         return Ok(());
     }
-    let writer = transaction.writer(topic)?;
+    let writer = transaction.writer(&period.from.topic)?;
+    let header = (
+        UNDO_HEADER.as_bytes().to_vec(),
+        Some(cut::name(&period.from).into_bytes()),
+    );
     let refused = |error: Error| match error.code {
         Some(ErrorCode::OFFSET_OUT_OF_RANGE) => key_written(error.why.unwrap_or(error.what)),
-        _ => error,
+        _ => explained(error),
     };
     for plan in plans {
         appended.add_key(&plan.key);
-        for record in plan.correction.record.into_iter().flatten() {
+        for mut record in plan.correction.record.into_iter().flatten() {
+            record.headers.retain(|(name, _)| *name != header.0);
+            record.headers.push(header.clone());
             for &partition in &plan.partitions {
                 // With its old timestamp, retention could delete the record immediately.
                 let record = Record {

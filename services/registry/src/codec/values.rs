@@ -4,7 +4,6 @@ use ottla_client::record::decoded::Decoded;
 use ottla_client::row;
 use ottla_client::value_codec::{Fields, ValueCodec};
 use ottla_protocol::schema_id::{Part, SchemaId};
-use ottla_schema::Format;
 use ottla_state::topic::Entry;
 
 use super::Decoder;
@@ -50,11 +49,7 @@ impl ValueCodec for Decoder {
             return Fields::NoSchema;
         };
         let json = match self.schema(topic, framed.id, Part::Value) {
-            // A number that was set to 0 must not look as if it had been removed.
-            Some(schema) if schema.format() == Format::Protobuf => {
-                schema.decode_with_defaults(&framed.payload)
-            }
-            Some(schema) => schema.decode(&framed.payload),
+            Some(schema) => schema.decode_for_editing(&framed.payload),
             None if self.failed.is_unavailable => return Fields::Unavailable,
             None => return Fields::Undecodable,
         };

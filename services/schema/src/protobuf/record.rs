@@ -107,14 +107,9 @@ pub(super) fn encode_like(
     file: &FileDescriptor,
     like: &[u8],
     json: &str,
-    show: Show,
 ) -> Result<Vec<u8>, Invalid> {
     let (old, old_bytes) = read(file, like)?;
-    let chosen = old.descriptor();
-    if from_json(&chosen, &show(&old)?)?.encoded_len() != old.encoded_len() {
-        return refuse("the record has fields that its schema lacks, and they would be lost");
-    }
-    let message = from_json(&chosen, json)?.encode_to_vec();
+    let message = from_json(&old.descriptor(), json)?.encode_to_vec();
     Ok([&like[..like.len() - old_bytes], &message].concat())
 }
 

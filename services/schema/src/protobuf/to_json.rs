@@ -26,9 +26,19 @@ pub(super) fn line(message: &DynamicMessage) -> Result<String, Invalid> {
 /// Like [`line`], but with the default of each scalar that is not `optional`. The encoding cannot
 /// tell such a default from a field that was not set.
 pub(super) fn line_with_defaults(message: &DynamicMessage) -> Result<String, Invalid> {
+    with_defaults(message, false)
+}
+
+/// Like [`line_with_defaults`], with empty maps too. It fails if the message has unknown fields.
+pub(super) fn line_for_editing(message: &DynamicMessage) -> Result<String, Invalid> {
+    with_defaults(message, true)
+}
+
+fn with_defaults(message: &DynamicMessage, is_for_editing: bool) -> Result<String, Invalid> {
     let level = Level {
         depth: 0,
         has_defaults: true,
+        is_for_editing,
     };
     let mut text = Limited(Vec::new());
     serde_json::to_writer(&mut text, &MessageAt(message, level)).map_err(not_shown)?;
@@ -59,6 +69,7 @@ impl io::Write for Limited {
 struct Level {
     depth: usize,
     has_defaults: bool,
+    is_for_editing: bool,
 }
 
 impl Level {
@@ -108,13 +119,18 @@ fn members<M: SerializeMap>(
     of: &DynamicMessage,
     level: Level,
 ) -> Result<(), M::Error> {
+    if level.is_for_editing && of.unknown_fields().next().is_some() {
+        return Err(Error::custom("it has fields that its schema lacks"));
+    }
     Field::set_in(of).try_for_each(|(field, value)| {
         object.serialize_entry(field.key(), &ValueAt(value, &field.kind(), level))
     })?;
     if level.has_defaults {
         for field in of.descriptor().fields() {
             let is_scalar = !field.is_list() && !field.is_map();
-            if is_scalar && !field.supports_presence() && !of.has_field(&field) {
+            let is_shown =
+                is_scalar && !field.supports_presence() || field.is_map() && level.is_for_editing;
+            if is_shown && !of.has_field(&field) {
                 let value = field.default_value();
                 let kind = field.kind();
                 object.serialize_entry(field.name(), &ValueAt(&value, &kind, level))?;

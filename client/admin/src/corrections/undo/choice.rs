@@ -4,11 +4,14 @@ use ottla_client::error::{Error, Outcome};
 use ottla_client::row;
 use ottla_client::value_codec::ValueCodec;
 use ottla_state::topic::{Entry, Pages, ResolvedCut};
-use ottla_state::{Brokers, Offsets};
+use ottla_state::{At, Brokers, Offsets};
 
 use crate::fields::DEPTH_MAX;
 use crate::filter::Filter;
 use crate::version::Version;
+
+/// The header of every record that an undo writes. Its value is the start of the undo's period.
+pub(super) const UNDO_HEADER: &str = "ottla-undo";
 
 /// A write is undone if it meets all of these conditions. The default selects every write.
 #[derive(Clone, Debug, Default)]
@@ -73,6 +76,16 @@ impl std::str::FromStr for FieldPath {
 }
 
 impl Choice {
+    /// Returns the end of a period for which the user has named none. Unless the writer is named, a
+    /// second run up to the present would undo the good writes since the first.
+    pub fn default_end(&self) -> Outcome<At> {
+        if self.headers.is_empty() && self.producer_ids.is_empty() {
+            let what = "an undo without a header or a producer id needs the end of its period";
+            return Err(Error::invalid_input(what).hint("add --to TIME, or --to latest"));
+        }
+        Ok(At::Latest)
+    }
+
     /// Returns those of the `records` that meet the conditions on producers, headers and values.
     pub(super) fn among(
         &self,
@@ -98,6 +111,9 @@ impl Choice {
         if self.headers.is_empty() && self.filter.is_empty() {
             return Ok(records);
         }
+        // A correction repeats the headers and the fields of another write. Choosing it by those
+        // would bring back what it has undone.
+        let takes_corrections = self.headers.iter().any(|it| it.0 == UNDO_HEADER);
         let mut chosen = none;
         let mut pages = Pages::of(cut, &records);
         while let Some(page) = pages.next(brokers)? {
@@ -110,7 +126,11 @@ impl Choice {
                     let record = record.to_owned();
                     self.passes_filter(Entry { partition, record }, &cut.topic, codec)
                 };
-                if self.headers.iter().all(has) && (self.filter.is_empty() || passes()?) {
+                let is_correction = record.headers().any(|it| it.0 == UNDO_HEADER.as_bytes());
+                if is_correction == takes_corrections
+                    && self.headers.iter().all(has)
+                    && (self.filter.is_empty() || passes()?)
+                {
                     chosen[partition as usize].insert(record.offset.0);
                 }
                 Ok(())

@@ -2,7 +2,7 @@
 
 use ottla_client::error::{Error, Outcome};
 use ottla_state::topic::{ResolvedCut, State, window};
-use ottla_state::{At, Brokers, Offsets, StateError, time_text};
+use ottla_state::{At, Brokers, Cut, Offsets, StateError, time_text};
 
 /// A period has the records that are committed at `to`, but not yet at `from`.
 #[derive(Clone)]
@@ -36,6 +36,14 @@ impl Period {
             to: in_window(to)?,
             warnings: Vec::new(),
         };
+        // Elsewhere an omitted partition counts as empty, which would undo its whole history.
+        let count = period.from.bases().len();
+        if let At::Offsets(Cut(named)) = from
+            && named.len() < count
+        {
+            let named = named.len();
+            return Err(StateError::Partitions { named, count });
+        }
         if period.from.by_timestamps || period.to.by_timestamps {
             let warning = "append times are not known, so the period is based on timestamps";
             period.warnings.push(warning.to_owned());
@@ -73,6 +81,7 @@ pub(super) struct Records {
     pub(super) latest: State,
     /// The records below these offsets have expired.
     pub(super) log_starts: Vec<i64>,
+    pub(super) ends_in_transaction: bool,
     pub(super) of_period: Vec<Offsets>,
     /// The records with which keys entered the period, as far as the keys were written since.
     pub(super) initial: Vec<Offsets>,
@@ -101,6 +110,7 @@ impl Records {
         let mut records = Records {
             log_starts: now.bases().iter().map(|basis| basis.start).collect(),
             latest,
+            ends_in_transaction: at_end.iter().any(|it| !it.undecided.is_empty()),
             of_period: Vec::new(),
             initial: Vec::new(),
             replayed: Vec::new(),

@@ -74,6 +74,8 @@ pub(super) struct Replay {
     earlier: Value,
     /// The value of the last chosen write, and `earlier` at that time.
     last_chosen: Option<[Value; 2]>,
+    /// The results may have come from a decoded value.
+    has_met_schema: bool,
 }
 
 /// The result for one key.
@@ -97,6 +99,7 @@ impl Replay {
     pub(super) fn from(version: Version) -> Replay {
         let version = Rc::new(version);
         Replay {
+            has_met_schema: version.has_schema,
             later: version.json.clone(),
             earlier: version.json.clone(),
             last_kept: Some(Rc::clone(&version)),
@@ -136,7 +139,9 @@ impl Replay {
             return Skipped::All;
         }
         if skipped != Skipped::All {
-            self.later = merged([&old, &new, &self.later], Side::Later);
+            self.has_met_schema |= version.has_schema;
+            // Any write shows that its writer wants the key to exist, even if it changes nothing.
+            self.later = merged([&old, &new, &self.later], Side::Later).or_else(|| new.clone());
             self.earlier = merged([&old, &new, &self.earlier], Side::Earlier);
             self.last_kept = Some(Rc::clone(&version));
             if self.earlier == version.json {
@@ -231,8 +236,8 @@ impl Replay {
             return Ok(like(kept));
         }
         let is_object = |json| Object::parse(json, 0).is_some();
-        let is_plain = !kept.has_schema
-            && (clean.is_none_or(|it| !it.has_schema) || is_object(kept.json.as_deref()));
+        let is_plain =
+            !kept.has_schema && (!self.has_met_schema || is_object(kept.json.as_deref()));
         let value = match str::from_utf8(target) {
             _ if is_plain => Ok(target.to_vec()),
             Ok(target) if kept.has_schema => codec.encode_like(topic, &kept.entry, target),
@@ -243,14 +248,9 @@ impl Replay {
                 value: Some(value),
                 ..like(kept)
             }),
-            // An earlier record may be the result, unless that loses fields which no schema shows.
             Err(why) => {
                 let is_result = |it: &&Version| is_same(it.json.as_deref(), Some(target), 0);
-                clean
-                    .filter(|_| !kept.has_schema)
-                    .filter(is_result)
-                    .map(like)
-                    .ok_or(why)
+                clean.filter(is_result).map(like).ok_or(why)
             }
         }
     }

@@ -123,7 +123,7 @@ impl Tally {
             ),
             (
                 self.undecodable,
-                "keys have a value that no schema decodes, which is one field",
+                "keys have a value that no schema decodes completely, which is one field",
             ),
         ] {
             report

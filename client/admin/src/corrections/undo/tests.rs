@@ -119,6 +119,7 @@ fn a_field_that_was_changed_again_is_a_conflict_until_it_is_corrected() {
         ),
         ("{'l':[5]}|!{'l':[0]}|{'l':[0,1]}", ".l", None, "{'l':[5]}"),
         ("!{'a':0}|{'a':0,'b':1}", "", None, "-"),
+        ("!{'a':0}|{'a':0}", "", None, "-"),
         ("x|!y|z", "", None, "x"),
     ] {
         let conflicts = vec![field.to_owned()];

@@ -40,7 +40,7 @@ enum Conflicts {
 pub(crate) struct Writes {
     /// The period begins after this cut: a time, an age, or an offset for each partition.
     from: String,
-    /// The period ends at this cut. The default is `latest`.
+    /// The period ends at this cut. With `headers` or `producer_ids`, the default is `latest`.
     to: Option<String>,
     /// Only writes with all these headers, each as `NAME=VALUE`.
     headers: Option<Vec<String>>,
@@ -106,7 +106,6 @@ pub(crate) async fn undo(
     Change(writes, dry_run): Change<Writes>,
 ) -> Answer<Response> {
     let from = cut::parse(&writes.from)?;
-    let to = cut::parse(writes.to.as_deref().unwrap_or("latest"))?;
     let choice = Choice {
         prefix: writes.prefix.unwrap_or_default().into_bytes(),
         headers: parsed("headers", writes.headers)?,
@@ -114,6 +113,10 @@ pub(crate) async fn undo(
         filter: Filter::of_conditions(&listed("where", writes.r#where)?).map_err(Problem::usage)?,
         fields: parsed("fields", writes.fields)?,
     };
+    let to = writes
+        .to
+        .as_deref()
+        .map_or_else(|| choice.default_end(), cut::parse)?;
     let resolve = move |brokers: &mut dyn Brokers| Period::resolve(brokers, &topic, &from, &to);
     let undo = Undo {
         period: rebuild.step(Step::Short, resolve).await?,

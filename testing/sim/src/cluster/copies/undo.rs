@@ -110,6 +110,13 @@ fn connect() -> Outcome<Cluster> {
     ))
 }
 
+fn by_source(source: &str) -> Choice {
+    Choice {
+        headers: Vec::from_iter(format!("source={source}").parse()),
+        ..Choice::default()
+    }
+}
+
 fn time_between() -> At {
     sleep(Duration::from_millis(20));
     let time = At::Time(ottla_platform::wall_ms());
@@ -137,17 +144,16 @@ impl Script {
         (0..14).try_for_each(|_| writer.write(0.5))?;
         let to = time_between();
         (0..4).try_for_each(|_| writer.write(0.0))?;
+        let calm = time_between();
+        let races = self.seed % 5 * 2;
         let undo = Undo {
             period: Period::resolve(&mut Remote::new(&mut connect()?), TOPIC, &from, &to)?,
-            choice: Choice {
-                headers: Vec::from_iter(format!("source={JOB}").parse()),
-                ..Choice::default()
-            },
+            choice: by_source(JOB),
             side: Winner::Later,
             plan: None,
         };
         ottla_platform::scope(|scope| {
-            let concurrent = scope.spawn(|| writer.race(self.seed % 5 * 2, &self.is_appending));
+            let concurrent = scope.spawn(|| writer.race(races, &self.is_appending));
             retried(|| self.undo(&undo))?;
             concurrent.join()
         })?;
@@ -156,6 +162,25 @@ impl Script {
             return Err(Error::invalid_input(format!(
                 "a second run has changed keys: {again:?}"
             )));
+        }
+        // The corrections have the headers of good writes, but are none of theirs.
+        let end = time_between();
+        let of_shop = Undo {
+            period: retried(|| {
+                Ok(Period::resolve(
+                    &mut Remote::new(&mut connect()?),
+                    TOPIC,
+                    &calm,
+                    &end,
+                )?)
+            })?,
+            choice: by_source("shop"),
+            ..undo
+        };
+        if races == 0 && retried(|| self.undo(&of_shop))?.0.writes > 0 {
+            return Err(Error::invalid_input(
+                "an undo has chosen the records of an earlier one",
+            ));
         }
         let histories = retried(|| model::histories(&mut connect()?))?;
         model::check(&histories, &conflicts, &self.shared).map_err(Error::invalid_input)

@@ -79,7 +79,6 @@ pub(super) fn check(
 fn check_key(records: &[Record], is_listed: bool) -> Result<&'static str, String> {
     let mut actual = Value::Null;
     let mut expected = Value::Null;
-    let mut ids = BTreeSet::new();
     let mut is_conflict = false;
     let mut is_stale = false;
     for record in records {
@@ -90,8 +89,7 @@ fn check_key(records: &[Record], is_listed: bool) -> Result<&'static str, String
             .filter_map(|it| str::from_utf8(it.1.as_deref()?).ok());
         match Vec::from_iter(texts)[..] {
             [JOB, ..] => {}
-            // The record of an undo repeats the headers of an earlier one.
-            [_, operation, id] if ids.insert(id) => {
+            [_, operation, id] => {
                 let id = id.parse().expect("an id is a number");
                 is_conflict |= before.pointer(operation) != expected.pointer(operation);
                 is_conflict &= operation != DELETE;
@@ -100,6 +98,7 @@ fn check_key(records: &[Record], is_listed: bool) -> Result<&'static str, String
                 // The writer read the key before the undo was committed, and wrote it afterwards.
                 is_stale |= before != actual;
             }
+            // The record of an undo has one header more, or only its own.
             _ if !is_stale && actual != expected => {
                 return Err(format!("the undo wrote {actual} instead of {expected}"));
             }
