@@ -118,6 +118,29 @@ fn seeded_records_return_from_every_export_into_any_number_of_partitions() {
 }
 
 #[test]
+fn a_key_in_two_partitions_keeps_its_newest_value_or_is_reported() {
+    run(r#"
+    for topic in t copy kept; do create $topic -p 2; done
+    put t -p 1 k=old; put t -p 0 k=new; file=log.json
+    ottla consume t -e -o json | jq -sc 'sort_by(.partition)[]' >$file
+    import copy; [ "$(ottla consume copy -e | paste -sd' ')" = 'old new' ]
+    import kept --keep-partitions; said 'an older value may now count'
+    post kept <$file; said 'an older value may now count'
+    "#);
+}
+
+#[test]
+fn an_export_returns_to_its_own_topic_unchanged() {
+    run(r#"
+    create t -p 4; put t -p 0 {a,b,c}=text
+    file=state.json; ottla state dump t -o json >$file; import t
+    record '' | register t-value
+    file=log.json; ottla consume t -e -o json >$file; import t; post t <$file
+    [ "$(ottla consume t -e -f '%p %v\n' | uniq -c | xargs)" = '18 0 text' ]
+    "#);
+}
+
+#[test]
 fn decoded_exports_of_all_schema_formats_return_to_the_same_bytes() {
     require!(NODE_20);
     run(r#"

@@ -1,13 +1,17 @@
 //! Decides whether imported records keep the partitions that their export names. The decision holds
 //! for the whole import, so that all records of a key go to one partition.
 
-use std::collections::BTreeSet;
+mod scattered;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::LATEST;
 use ottla_client::error::Outcome;
 use ottla_client::record::Record;
 use ottla_state::placement::Placements;
+
+pub use scattered::ScatteredKeys;
 
 /// The memory for the keys that show how the exported topic was partitioned.
 const SAMPLE_BYTES: usize = 1 << 20;
@@ -23,6 +27,8 @@ pub struct ExportedPartitions {
     /// The exported topic had at least this many partitions.
     count: i32,
     names_target: bool,
+    /// The highest offset in each partition, of the records that name no topic.
+    unnamed: BTreeMap<i32, i64>,
     keys: Vec<(Vec<u8>, i32)>,
     size_bytes: usize,
 }
@@ -34,6 +40,10 @@ impl ExportedPartitions {
         }
         self.count = self.count.max(record.partition.saturating_add(1));
         self.names_target |= record.topic == target;
+        if record.topic.is_empty() {
+            let highest = self.unnamed.entry(record.partition).or_default();
+            *highest = record.offset.max(*highest);
+        }
         if let Some(key) = record
             .key
             .as_ref()
@@ -58,12 +68,18 @@ impl ExportedPartitions {
         if self.are_hashed_for(count) || !self.are_hashed_for(self.count) {
             return Ok(true);
         }
-        if !self.names_target {
+        if !self.names_target && self.unnamed.is_empty() {
             return Ok(false);
         }
         // The records return to their own topic, unless that was created anew.
         let leaders = cluster.leaders(&BTreeSet::from([target.to_owned()]))?;
         let ends = cluster.list_offsets_at(&leaders, &leaders.keys().cloned().collect(), LATEST)?;
+        if !self.names_target {
+            // A dump names no topic. It counts as the target's if that has reached its offsets.
+            let end = |partition: &i32| ends.get(&(target.to_owned(), *partition));
+            let mut all = self.unnamed.iter();
+            return Ok(all.all(|(partition, last)| end(partition).is_none_or(|end| end > last)));
+        }
         Ok(ends.len() < count as usize || ends.values().any(|end| *end > 0))
     }
 

@@ -81,25 +81,24 @@ impl Subjects for &UserSession {
 }
 
 /// Applies the schema rule to one part of each record. A missing key and a tombstone stay `null`.
-/// With `uses_subject`, exported records are encoded with the topic's subject. Blocking.
+/// `uses_subject` selects the records that are encoded with the topic's subject. Blocking.
 pub(crate) fn encode(
     mut rule: Rule<&UserSession>,
-    uses_subject: bool,
+    uses_subject: impl Fn(&Record) -> bool,
     records: &mut [Record],
 ) -> Answer<()> {
     let is_single = records.len() == 1;
     let mut size_bytes = 0;
     for (number, record) in (1..).zip(records) {
-        rule.apply(record, uses_subject && record.offset >= 0)
-            .map_err(|why| {
-                let detail = if is_single {
-                    why
-                } else {
-                    format!("message {number}: {why}")
-                };
-                let hint = "correct the message; nothing was stored";
-                Problem::new(StatusCode::BAD_REQUEST, "E1612", detail, hint)
-            })?;
+        rule.apply(record, uses_subject(record)).map_err(|why| {
+            let detail = if is_single {
+                why
+            } else {
+                format!("message {number}: {why}")
+            };
+            let hint = "correct the message; nothing was stored";
+            Problem::new(StatusCode::BAD_REQUEST, "E1612", detail, hint)
+        })?;
         size_bytes += record.size_bytes();
         if size_bytes > ENCODED_BYTES_MAX {
             return Err(too_large(ENCODED_BYTES_MAX));

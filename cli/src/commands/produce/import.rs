@@ -9,10 +9,10 @@ use std::os::fd::AsFd as _;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::{Duration, Instant};
 
-use ottla_admin::exported_partitions::{ExportedPartitions, is_exported};
+use ottla_admin::exported_partitions::{ExportedPartitions, ScatteredKeys, is_exported};
 use ottla_client::record::Record;
 use ottla_protocol::schema_id::Part;
-use ottla_registry::import::{Applied, Rule};
+use ottla_registry::import::{Applied, Rule, id_of};
 
 use super::csv_input::CsvInput;
 use super::input::{Line, LineEndings, lines_of_stdin};
@@ -45,7 +45,10 @@ struct Import<'a> {
     spool: Option<Spool>,
     invalid: u64,
     partitions: ExportedPartitions,
+    scattered: ScatteredKeys,
     keeps_partitions: bool,
+    /// Whether the newest records of the scattered keys were written last.
+    is_ordered: bool,
     announced: Vec<(Part, std::mem::Discriminant<Applied>)>,
 }
 
@@ -75,7 +78,9 @@ pub(super) fn run(
         spool: (!args.input.stream && !io::stdin().is_terminal()).then(Spool::new),
         invalid: 0,
         partitions: ExportedPartitions::default(),
+        scattered: ScatteredKeys::default(),
         keeps_partitions: true,
+        is_ordered: true,
         announced: Vec::new(),
     };
     let read = match form {
@@ -90,7 +95,11 @@ pub(super) fn run(
         }
     };
     read.or_else(|fault| import.sender.flush().and(Err(fault)))?;
-    import.write_checked()
+    import.write_checked()?;
+    if let Some(warning) = import.scattered.warning(import.is_ordered) {
+        notice!("warning: {warning}");
+    }
+    Ok(())
 }
 
 impl Import<'_> {
@@ -158,14 +167,20 @@ impl Import<'_> {
     }
 
     fn take(&mut self, (number, record): Read) -> Outcome {
-        match (
-            record.and_then(|record| self.checked(record)),
-            &mut self.spool,
-        ) {
-            (Ok(record), None) => self.write(number, record),
+        let exported = record.as_ref().ok().filter(|it| is_exported(it));
+        let source = exported.map_or(-1, |it| it.partition);
+        let record = record.and_then(|record| self.checked(record));
+        if let (Ok(record), 0..) = (&record, source) {
+            self.scattered.note(record, source);
+        }
+        match (record, &mut self.spool) {
+            (Ok(record), None) => {
+                self.is_ordered = false;
+                self.write(number, record)
+            }
             (Ok(record), Some(spool)) => {
                 self.partitions.note(&record, &self.args.topic);
-                spool.push(number, &record)
+                spool.push(number, source, &record)
             }
             (Err(why), spool) => {
                 self.sender.tally.refuse(number, &why);
@@ -189,9 +204,12 @@ impl Import<'_> {
         if !is_exported(&record) {
             self.sender.check_partition(record.partition)?;
         }
+        // An unencoded record that returns to its own topic stays as it was.
+        let is_own = record.topic == self.args.topic;
         for part in PARTS {
+            let is_unchanged = is_own && id_of(&record, part).is_none();
             let rule = &mut self.rules[part as usize];
-            let applied = rule.apply(&mut record, !self.args.no_encode)?;
+            let applied = rule.apply(&mut record, !self.args.no_encode && !is_unchanged)?;
             self.limits.check_schema_id(&record, part, rule)?;
             self.announce(part, applied);
         }
@@ -235,8 +253,23 @@ impl Import<'_> {
                  the partitions; --keep-partitions prevents that"
             );
         }
+        let mut last = Spool::new();
         for read in spool.records()? {
-            let (number, record) = read?;
+            let (number, source, record) = read?;
+            // A partition that is kept also keeps its order.
+            let is_moved = record.partition < 0
+                || self.args.partition.is_some()
+                || !self.keeps_partitions && is_exported(&record);
+            let belongs_last = self.scattered.belongs_last(&record, source);
+            if belongs_last && is_moved {
+                last.push(number, source, &record)?;
+            } else {
+                self.is_ordered &= !belongs_last;
+                self.write(number, record)?;
+            }
+        }
+        for read in last.records()? {
+            let (number, _, record) = read?;
             self.write(number, record)?;
         }
         Ok(())

@@ -25,12 +25,14 @@ impl Spool {
         }
     }
 
-    pub(super) fn push(&mut self, line: u64, record: &Record) -> Outcome {
+    /// `source` is the partition from which the record was exported, or -1.
+    pub(super) fn push(&mut self, line: u64, source: i32, record: &Record) -> Outcome {
         self.count += 1;
         self.size_bytes += record.size_bytes() as u64;
         let mut put = |bytes: &[u8]| self.file.write_all(bytes).map_err(failed);
         let numbers = [
             line as i64,
+            source.into(),
             record.headers.len() as i64,
             record.partition.into(),
             record.offset,
@@ -51,8 +53,8 @@ impl Spool {
         Ok(())
     }
 
-    /// Returns the records with their line numbers, in the order in which they were pushed.
-    pub(super) fn records(self) -> Outcome<impl Iterator<Item = Outcome<(u64, Record)>>> {
+    /// Returns the records with their line numbers and sources, in their order.
+    pub(super) fn records(self) -> Outcome<impl Iterator<Item = Outcome<(u64, i32, Record)>>> {
         let mut file = self
             .file
             .into_inner()
@@ -63,8 +65,8 @@ impl Spool {
     }
 }
 
-fn record(file: &mut impl Read) -> io::Result<(u64, Record)> {
-    let (line, header_count) = (number(file)?, number(file)?);
+fn record(file: &mut impl Read) -> io::Result<(u64, i32, Record)> {
+    let (line, source, header_count) = (number(file)?, number(file)?, number(file)?);
     let mut record = Record {
         partition: number(file)? as i32,
         offset: number(file)?,
@@ -78,7 +80,7 @@ fn record(file: &mut impl Read) -> io::Result<(u64, Record)> {
             .headers
             .push((bytes(file)?.unwrap_or_default(), bytes(file)?));
     }
-    Ok((line as u64, record))
+    Ok((line as u64, source as i32, record))
 }
 
 fn number(file: &mut impl Read) -> io::Result<i64> {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use ottla_admin::exported_partitions::{ExportedPartitions, is_exported};
+use ottla_admin::exported_partitions::{ExportedPartitions, ScatteredKeys, is_exported};
 use ottla_broker::observe::panics;
 use ottla_client::error::Error;
 use ottla_client::producer::{DeliveryResult, Producer};
@@ -75,7 +75,10 @@ impl ProduceOptions {
             for (part, named, message) in parts {
                 let named = named.map(|named| encoder(&user, &topic, part, &named, message));
                 let rule = Rule::new(&user, &topic, part, named.transpose()?, "?encode=false");
-                encode(rule, self.encode != Some(false), &mut parsed.records)?;
+                // An unencoded record that returns to its own topic stays as it was.
+                let uses_subject =
+                    |it: &Record| self.encode != Some(false) && it.offset >= 0 && it.topic != topic;
+                encode(rule, uses_subject, &mut parsed.records)?;
             }
             Ok(parsed)
         })
@@ -93,6 +96,9 @@ pub(crate) struct Produced<'a> {
     offset: Option<i64>,
     /// The result for each message, in request order.
     offsets: Vec<Placed>,
+    /// For exported records: a key is in several partitions, so its last value may differ.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<String>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -145,8 +151,8 @@ pub(crate) async fn produce(
         let _held_until_done = (memory_permit, permit);
         let store = async {
             let mut parsed = options.encode(&node, &topic, parsed).await?;
-            place_exported(&node, &topic, &mut parsed.records).await?;
-            store(&producers, &node, &topic, parsed).await
+            let warning = place_exported(&node, &topic, &mut parsed.records).await?;
+            store(&producers, &node, &topic, parsed, warning).await
         };
         match key {
             Some((key, fingerprint)) => keys.once(key, fingerprint, store).await,
@@ -175,14 +181,21 @@ pub(crate) async fn produce(
 }
 
 /// Lets the keys choose the partitions if the records are from a topic with other partitions.
-async fn place_exported(node: &UserSession, topic: &str, records: &mut [Record]) -> Answer<()> {
+/// Returns a warning for the response.
+async fn place_exported(
+    node: &UserSession,
+    topic: &str,
+    records: &mut [Record],
+) -> Answer<Option<String>> {
     if !records.iter().any(is_exported) {
-        return Ok(());
+        return Ok(None);
     }
     let mut partitions = ExportedPartitions::default();
-    records
-        .iter()
-        .for_each(|record| partitions.note(record, topic));
+    let mut scattered = ScatteredKeys::default();
+    for record in records.iter().filter(|record| is_exported(record)) {
+        partitions.note(record, topic);
+        scattered.note(record, record.partition);
+    }
     let topic = topic.to_owned();
     let fit = node.with_client(move |mut cluster| Ok(partitions.fit(&mut cluster, &topic)?));
     if !fit.await? {
@@ -190,7 +203,7 @@ async fn place_exported(node: &UserSession, topic: &str, records: &mut [Record])
             record.partition = -1;
         }
     }
-    Ok(())
+    Ok(scattered.warning(false))
 }
 
 async fn store(
@@ -198,6 +211,7 @@ async fn store(
     node: &UserSession,
     topic: &str,
     parsed: ProduceBody,
+    warning: Option<String>,
 ) -> Answer<Receipt> {
     let results = match parsed.transaction_id {
         None => producers::send(producers, node, topic, parsed.records).await?,
@@ -209,10 +223,10 @@ async fn store(
                 .await?
         }
     };
-    receipt(topic, &results)
+    receipt(topic, &results, warning)
 }
 
-fn receipt(topic: &str, results: &[DeliveryResult]) -> Answer<Receipt> {
+fn receipt(topic: &str, results: &[DeliveryResult], warning: Option<String>) -> Answer<Receipt> {
     let stored = results
         .iter()
         .filter(|result| matches!(result, DeliveryResult::Stored { .. }))
@@ -246,6 +260,7 @@ fn receipt(topic: &str, results: &[DeliveryResult]) -> Answer<Receipt> {
             partition,
             offset,
             offsets,
+            warning,
         },
     ))
 }
