@@ -3,6 +3,7 @@
 //! Unlike a state, it covers every record in a file: also aborted ones, and those below the log
 //! start offset. Bytes that cannot be read are a doubt, and never count as free of the key.
 
+mod encodings;
 mod finding;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +16,7 @@ pub use finding::Finding;
 pub const LEVEL: i16 = 2;
 /// The topic key that lists the offsets up to which partitions are compacted at once.
 pub const COMPACT_TO_KEY: &str = "ottla.compact.to";
-pub const ENCODINGS_MAX: usize = 256;
+pub const ENCODINGS_MAX: usize = 384;
 
 /// An offset for some of the encodings in [`Search::keys`], by their index.
 pub type KeyOffsets = BTreeMap<usize, i64>;
@@ -27,7 +28,7 @@ pub struct Search {
     /// The encodings of the key.
     pub keys: Vec<Vec<u8>>,
     /// The encodings from this index on lack their schema id. They count only in records that have
-    /// one in a header, because the same bytes could be another key without a schema.
+    /// that id in a header, because the same bytes could otherwise be another key.
     pub bare_from: Option<usize>,
     /// The schemas that `keys` covers. A stored key with another schema is a doubt. With `None`,
     /// the user means only these exact bytes.

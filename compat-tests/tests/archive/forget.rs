@@ -346,6 +346,9 @@ fn a_key_with_a_schema_is_found_in_all_its_versions() -> Result<()> {
         ..client::value_record(SECRET.as_bytes())
     };
     client::produce(b, "t", 0, &[with_header], &[])?;
+    run(&format!("topic create log -p 1 {TABLE} -c ottla.table=log"))?;
+    run(r#"produce log -k "anna" kept"#)?;
+    reports(b, "log anna --check", 7, &["table may have"])?;
     let key = r#"t {"id":1} --key-schema t-key"#;
     reports(b, key, 0, &["replica has", "archive has", "table has"])?;
     reports(

@@ -2,7 +2,7 @@
 
 use ottla_protocol::batch::RecordBatchView;
 use ottla_protocol::record::{RecordError, RecordLimits, RecordRef, Records};
-use ottla_protocol::schema_id::{Part, SchemaId};
+use ottla_protocol::schema_id::Part;
 
 use super::{Gone, KeyOffsets, Place, Search, Status, Trace};
 
@@ -76,19 +76,17 @@ impl Finding {
         while let Some(record) = records.next_ref() {
             let record = record?;
             let Some(key) = record.key() else { continue };
+            let header = id_header(&record);
             match (search.keys.iter().position(|it| it == key), record.value()) {
-                (Some(index), Some(_))
-                    if search.bare_from.is_none_or(|it| index < it)
-                        || id_header(&record).is_some() =>
-                {
+                (Some(index), Some(_)) if search.is_meant(index, header) => {
                     self.values += 1;
                     raise(&mut self.last_values, index, record.offset.0);
                 }
                 (Some(index), None) if !batch.is_transactional() => {
                     raise(&mut self.tombstones, index, record.offset.0);
                 }
-                (None, Some(_)) if self.doubt.is_none() => {
-                    self.doubt = other_encoding(search, key, &record);
+                (_, Some(_)) if self.doubt.is_none() => {
+                    self.doubt = search.other_encoding(key, header);
                 }
                 _ => {}
             }
@@ -120,36 +118,6 @@ impl Finding {
 fn id_header<'r>(record: &RecordRef<'r>) -> Option<&'r [u8]> {
     let name = Part::Key.header().as_bytes();
     record.headers().filter(|it| it.0 == name).last()?.1
-}
-
-/// Returns why a key with other bytes may be the one that the user means.
-fn other_encoding(search: &Search, key: &[u8], record: &RecordRef<'_>) -> Option<String> {
-    const EXACT: &str = "or --base64 for exact bytes";
-    let known = search.schema_ids.as_ref()?;
-    let header = id_header(record);
-    match SchemaId::split(header.unwrap_or(key)) {
-        Some((SchemaId::Number(id @ 1..), _)) if !known.contains(&id) => {
-            return Some(format!(
-                "some keys have the schema {id}: use --key-schema SUBJECT, {EXACT}"
-            ));
-        }
-        Some((SchemaId::Guid(id), _)) if known.is_empty() || header.is_none() => {
-            return Some(format!(
-                "some keys have the schema {id}: use --key-schema SUBJECT, {EXACT}"
-            ));
-        }
-        _ => {}
-    }
-    let is_visible = |byte: &&u8| !byte.is_ascii_whitespace();
-    let is_similar = |own: &Vec<u8>| {
-        own.iter()
-            .filter(is_visible)
-            .eq(key.iter().filter(is_visible))
-    };
-    (key.ends_with(b"}") && search.keys.iter().any(is_similar)).then(|| {
-        let offset = record.offset.0;
-        format!("the key at offset {offset} differs only in spaces: forget it with --base64")
-    })
 }
 
 #[cfg(test)]
@@ -211,5 +179,48 @@ mod tests {
         let spaced = batch(BatchBuilder::new(), br#"{"id": 1}"#);
         assert!(!find(br#"{"id":1}"#, Some(&[]), &spaced).is_clean());
         assert!(find(br#"{"id":2}"#, Some(&[]), &spaced).is_clean());
+        for (typed, stored) in [
+            (r#"{"a":"ü","b":1}"#, r#"{"b":1,"a":"\u00fc"}"#),
+            ("anna", r#""anna""#),
+            ("anna", r#"{"schema":{},"payload":"anna"}"#),
+        ] {
+            let bytes = batch(BatchBuilder::new(), stored.as_bytes());
+            let finding = find(typed.as_bytes(), Some(&[]), &bytes);
+            assert!(finding.values == 0 && finding.doubt.is_some(), "{stored}");
+        }
+    }
+
+    #[test]
+    fn the_same_bytes_with_another_schema_are_another_key() {
+        // Schema 2 has the fields of schema 1 in reverse order.
+        let search = Search {
+            keys: [&b"\0\0\0\0\x01ab"[..], b"\0\0\0\0\x02ba", b"ab", b"ba"]
+                .map(Vec::from)
+                .into(),
+            bare_from: Some(2),
+            schema_ids: Some([1, 2].into()),
+            ..Search::default()
+        };
+        for (id, expected) in [
+            (&[0, 0, 0, 0, 1][..], (1, false)),
+            (&[0, 0, 0, 0, 2], (0, false)),
+            (&[0, 0, 0, 0, 3], (0, true)),
+            (&[1; 17], (0, true)),
+        ] {
+            let mut batch = BatchBuilder::new();
+            let header = (Part::Key.header().as_bytes(), Some(id));
+            batch.append(1, Some(b"ab"), Some(b"secret"), &[header]);
+            let mut finding = Finding::default();
+            finding.read(
+                &search,
+                batch.build().unwrap().bytes(),
+                RecordLimits::default(),
+            );
+            assert_eq!(
+                (finding.values, finding.doubt.is_some()),
+                expected,
+                "{id:?}"
+            );
+        }
     }
 }

@@ -3,7 +3,8 @@
 use clap::Args;
 use ottla_admin::forget::{Plan, Survey, UNSEEN};
 use ottla_client::producer::Producer;
-use ottla_protocol::schema_id::SchemaId;
+use ottla_protocol::schema_id::{Part, SchemaId};
+use ottla_registry::bodies::SchemaText;
 use ottla_registry::encoder::Encoder;
 use ottla_state::time_text;
 use ottla_state::traces::{Scope, Search, Status, Trace};
@@ -12,7 +13,9 @@ use super::read::{decoded, key_encodings};
 use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
 use crate::fault::{Exit, Fault, Outcome};
+use crate::http::path_segment;
 use crate::output::{OutputFormat, notice, table};
+use crate::registry::Registry;
 use crate::registry::archived::Schemas;
 use crate::registry::encoding::KeySchemaArgs;
 
@@ -41,6 +44,7 @@ impl ForgetArgs {
         let typed = decoded(&self.key, self.base64)?;
         let encoders = self.schema.encoders(client, || Schemas::Registry)?;
         let mut keys = key_encodings(&encoders, &typed, Encoder::encode)?;
+        keys.extend(with_guids(&keys, &self.topic, client)?);
         let bare_from = (!keys.is_empty()).then_some(keys.len());
         keys.extend(key_encodings(&encoders, &typed, Encoder::encode_bare)?);
         if keys.is_empty() {
@@ -61,6 +65,23 @@ impl ForgetArgs {
             drops_unused: self.yes || self.check,
         })
     }
+}
+
+/// Returns the encoded keys with the GUIDs of their schemas instead of the ids.
+fn with_guids(keys: &[Vec<u8>], topic: &str, client: &ClientArgs) -> Outcome<Vec<Vec<u8>>> {
+    let mut all = Vec::new();
+    if keys.is_empty() {
+        return Ok(all);
+    }
+    let registry = Registry::find(client, client.timeout)?;
+    let subject = path_segment(&Part::Key.subject(topic));
+    for (id, rest) in keys.iter().filter_map(|key| SchemaId::split(key)) {
+        // Without the GUID, the search reports the keys that have one as uncertain.
+        let found = registry.get::<SchemaText>(&format!("/schemas/ids/{id}?subject={subject}"));
+        let guid = found.ok().and_then(|it| it.guid);
+        all.extend(guid.map(|guid| [&[1], &guid.as_bytes()[..], rest].concat()));
+    }
+    Ok(all)
 }
 
 pub(super) fn run(args: &ForgetArgs, client: &ClientArgs) -> Outcome {

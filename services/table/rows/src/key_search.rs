@@ -22,6 +22,7 @@ use crate::{Columns, Error, Options, Rules, Schemas, Writer};
 type Leaves = BTreeMap<String, Option<Vec<u8>>>;
 
 pub struct KeySearch {
+    search: Search,
     forms: Vec<Leaves>,
     /// The user means exact bytes that are text, which a table never decodes.
     is_plain: bool,
@@ -51,6 +52,7 @@ impl KeySearch {
             |key: &Vec<u8>| str::from_utf8(key).is_ok_and(|it| !it.contains(char::is_control));
         let is_plain = search.schema_ids.is_none() && search.keys.iter().all(is_text);
         Ok(KeySearch {
+            search: search.clone(),
             forms,
             is_plain,
             is_decoded,
@@ -88,6 +90,12 @@ impl KeySearch {
                 });
             } else if is_comparable == Some(false) && !self.is_plain {
                 finding.add_doubt("some rows have keys with another schema: use --key-schema");
+            } else if finding.doubt.is_none() {
+                finding.doubt = keys_of(row).find_map(|(_, key)| match key {
+                    Field::Str(text) => self.search.other_encoding(text.as_bytes(), None),
+                    Field::Bytes(bytes) => self.search.other_encoding(bytes.data(), None),
+                    _ => None,
+                });
             }
         })?;
         Ok(finding)
