@@ -63,6 +63,7 @@ pages! {
     use_rewind: "docs/use/rewind.md" with_broker;
     use_schemas: "docs/use/schemas.md" with_broker;
     use_state: "docs/use/state.md" with_broker;
+    use_undo: "docs/use/undo.md" with_broker;
     use_tables: "docs/use/tables.md" with_tables;
     use_testing: "docs/use/testing.md" without_broker;
 }
