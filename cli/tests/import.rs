@@ -250,6 +250,20 @@ fn comments_titles_and_extra_columns_are_not_stored() {
 }
 
 #[test]
+fn text_after_a_closing_quote_is_refused() {
+    run(r#"
+    create t -p 1
+    for cell in '"2"' '" 2"'; do
+        printf 'key,value\na,"1\nb,%s\nc,3\n' "$cell" | refused 'quote in line 3' t -i csv
+        said 'from line 2 on'
+    done
+    printf 'key,value\na,"1"2\nb,3\n' | refused 'quote in line 2' t -i csv; said '1 invalid'
+    printf 'key,value\n"a",5" disk\nb,"1\n""2""" \nc,3\n' | ottla produce t -i csv
+    [ "$(ottla consume t -e -f %k)" = abc ]
+    "#);
+}
+
+#[test]
 fn an_import_that_cannot_finish_writes_nothing() {
     run(r#"
     create t -p 1 -c cleanup.policy=compact,delete -c max.message.bytes=1000

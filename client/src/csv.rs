@@ -100,6 +100,9 @@ pub struct Reader {
     within: Within,
     row: Row,
     cell: Option<Vec<u8>>,
+    /// Whether the current cell began with a quote.
+    is_quoted: bool,
+    has_stray_text: bool,
 }
 
 impl Reader {
@@ -109,6 +112,8 @@ impl Reader {
             within: Within::Text,
             row: Row::new(),
             cell: None,
+            is_quoted: false,
+            has_stray_text: false,
         }
     }
 
@@ -121,7 +126,13 @@ impl Reader {
         self.within == Within::Quotes
     }
 
+    /// Returns whether text has followed a closing quote since the last call.
+    pub fn take_stray_text(&mut self) -> bool {
+        std::mem::take(&mut self.has_stray_text)
+    }
+
     fn take(&mut self, byte: u8) -> Option<Row> {
+        self.is_quoted &= self.cell.is_some();
         let before = std::mem::replace(&mut self.within, Within::Text);
         let is_blank = |cell: &Vec<u8>| cell.iter().all(|byte| *byte == b' ');
         match (before, byte) {
@@ -132,6 +143,7 @@ impl Reader {
             }
             (_, b'"') if self.cell.as_ref().is_none_or(is_blank) => {
                 self.cell = Some(Vec::new());
+                self.is_quoted = true;
                 self.within = Within::Quotes;
             }
             (_, b'\r' | b'\n') if self.row.is_empty() && self.cell.is_none() => {}
@@ -140,7 +152,10 @@ impl Reader {
                 return Some(std::mem::take(&mut self.row));
             }
             _ if byte == self.separator => self.row.push(self.cell.take()),
-            _ => self.cell.get_or_insert_default().push(byte),
+            _ => {
+                self.has_stray_text |= self.is_quoted && !byte.is_ascii_whitespace();
+                self.cell.get_or_insert_default().push(byte);
+            }
         }
         None
     }

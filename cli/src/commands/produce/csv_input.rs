@@ -194,7 +194,7 @@ impl<'a> CsvInput<'a> {
                 Err(why) => return Ok(vec![(number, Err(why.to_owned()))]),
             }
         }
-        let number = self.row_line;
+        let (number, last) = (self.row_line, number);
         self.row_bytes += line.len();
         if self.row_bytes > LINE_SIZE_BYTES_MAX {
             return Err(unreadable(
@@ -215,6 +215,17 @@ impl<'a> CsvInput<'a> {
             let is_padding = self.is_padded && index > 0 && !reader.is_in_quotes();
             let spaces = piece.iter().take_while(|byte| is_padding && **byte == b' ');
             rows.extend(reader.read(&piece[spaces.count()..]));
+        }
+        if reader.take_stray_text() {
+            let why = format!(
+                "text follows a closing quote in line {last}; close each quoted cell, and double \
+                 the quotes inside it"
+            );
+            // If the row spans lines, it is not known where the next one begins.
+            if last > number || reader.is_in_quotes() || self.columns.is_none() {
+                return Err(unreadable(number, &why));
+            }
+            return Ok(vec![(number, Err(why))]);
         }
         if rows.len() > 1 && self.columns.is_some() {
             let why = "the row has a CR outside of quotes, but other lines end with LF";
