@@ -79,3 +79,9 @@ fn the_demo_has_orders_with_a_schema_and_accounts_and_a_lagging_group() {
     require!(CURL, JQ);
     run("demo");
 }
+
+#[test]
+fn the_cursor_of_a_bounded_page_skips_no_record() {
+    require!(CURL, JQ);
+    run("bounded_pages");
+}

@@ -237,6 +237,20 @@ dry_runs() {
     holds '.records == 2 and .dry_run == null'
 }
 
+bounded_pages() {
+    start
+    is 201 /admin/topics -d '{"name": "t", "partitions": 1}'
+    for _ in 1 2 3; do put t k={0..9}; done
+    for bound in until=10 before=0:10 'until=10&key=other'; do
+        is 200 "/api/v1/topics/t/records?$bound"
+        holds '.done and .cursor == "0:10"'
+    done
+    is 200 '/api/v1/topics/t/records?until=15'
+    holds '.cursor == "0:15"'
+    is 200 '/api/v1/topics/t/records?until=10&cursor=0:20'
+    holds '.records == [] and .cursor == "0:20"'
+}
+
 # register STATUS TYPE: registers a schema of a primitive type under a subject of that name.
 register() {
     is "$1" "/schema-registry/subjects/$2/versions" -d "{\"schema\": \"\\\"$2\\\"\"}"

@@ -257,6 +257,10 @@ impl Scan {
                 .into());
         }
         self.reader.assign(spans, leaders);
+        // A cursor that is already past its stop must not move back.
+        for (at, offset) in &mut stop {
+            *offset = next.get(at).map_or(*offset, |first| (*offset).max(*first));
+        }
         self.stops = stop;
         Ok(())
     }
@@ -275,7 +279,12 @@ impl Scan {
 
     pub(crate) fn cursor(&self) -> Cursor {
         let next = self.reader.next_offsets().into_iter();
-        Cursor(next.map(|(at, offset)| (at.1, offset)).collect())
+        // The reader also passes over the fetched batches that are beyond the stop.
+        let within = next.map(|(at, offset)| {
+            let stop = self.stops.get(&at).copied().unwrap_or(offset);
+            (at.1, offset.min(stop))
+        });
+        Cursor(within.collect())
     }
 
     /// Polls once, within the limits of [`PORTION`], and returns up to `at_most` matching records.
