@@ -130,6 +130,22 @@ fn a_key_in_two_partitions_keeps_its_newest_value_or_is_reported() {
 }
 
 #[test]
+fn the_dump_of_a_grown_topic_is_hashed_for_the_target() {
+    run(r#"
+    create t5 -p 5; put t5 k{1..200}=v; file=state.json
+    ottla consume t5 -e -f '%K %k{hex} %p\n' | sort -u >places5
+    for count in 1 2; do
+        create t$count -p $count; put t$count k{1..100}=v
+        curl -sSf $HTTP/admin/topics/t$count/partitions -d '{"total": '$((count + 1))'}'
+        put t$count k{90..200}=w; ottla state dump t$count -o json >$file
+        create copy$count -p 5; import copy$count; said 'the keys choose'; placed copy$count 5
+    done
+    create chosen -p 2; put chosen -p 1 k{1..200}=v; ottla state dump chosen -o json >$file
+    create kept -p 5; import kept; [ "$(ottla consume kept -e -f '%p\n' | uniq)" = 1 ]
+    "#);
+}
+
+#[test]
 fn an_export_returns_to_its_own_topic_unchanged() {
     run(r#"
     create t -p 4; put t -p 0 {a,b,c}=text

@@ -65,7 +65,7 @@ impl ExportedPartitions {
         if self.count >= count {
             return Ok(self.count == count);
         }
-        if self.are_hashed_for(count) || !self.are_hashed_for(self.count) {
+        if self.are_hashed_for(count) || !self.are_hashed() {
             return Ok(true);
         }
         if !self.names_target && self.unnamed.is_empty() {
@@ -81,6 +81,18 @@ impl ExportedPartitions {
             return Ok(all.all(|(partition, last)| end(partition).is_none_or(|end| end > last)));
         }
         Ok(ends.len() < count as usize || ends.values().any(|end| *end > 0))
+    }
+
+    /// Whether each key was hashed for a number of partitions that the exported topic may have had
+    /// while it grew.
+    fn are_hashed(&self) -> bool {
+        self.keys.iter().all(|(key, partition)| {
+            (*partition..self.count).rev().any(|highest| {
+                let mut placements = Placements::all(highest + 1);
+                placements.note(key, *partition);
+                Placements::agree(std::iter::once(placements))
+            })
+        })
     }
 
     fn are_hashed_for(&self, count: i32) -> bool {
