@@ -85,3 +85,9 @@ fn the_cursor_of_a_bounded_page_skips_no_record() {
     require!(CURL, JQ);
     run("bounded_pages");
 }
+
+#[test]
+fn a_plan_names_the_settings_that_delete_sooner() {
+    require!(CURL, JQ);
+    run("later_deletions");
+}

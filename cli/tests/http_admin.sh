@@ -251,6 +251,22 @@ bounded_pages() {
     holds '.records == [] and .cursor == "0:20"'
 }
 
+later_deletions() {
+    start
+    is 201 '/admin/topics?name=c&partitions=1' -d '{"config": {"cleanup.policy": "compact"}}'
+    put t a=1
+    for setting in max.compaction.lag.ms=60000 segment.ms=60000 segment.bytes=2000000 \
+        min.cleanable.dirty.ratio=0.01 ottla.compact.to=0:1; do
+        is 200 "/admin/topics/c/config?dry_run&$setting" -X PATCH
+        holds '.plan.deletes | any(contains("replaced values may be deleted sooner"))'
+    done
+    is 200 '/admin/topics/c/config?dry_run&min.cleanable.dirty.ratio=0.9' -X PATCH
+    holds '.plan.deletes == []'
+    is 200 '/admin/topics/t/config?dry_run&segment.ms=60000&retention.ms=3600000' -X PATCH
+    holds '.plan.deletes == []'
+    holds '.plan.warnings | any(contains("may be gone in 1 hour"))'
+}
+
 # register STATUS TYPE: registers a schema of a primitive type under a subject of that name.
 register() {
     is "$1" "/schema-registry/subjects/$2/versions" -d "{\"schema\": \"\\\"$2\\\"\"}"

@@ -36,6 +36,7 @@ pub(crate) async fn change(
             let [old, new] = [&Changed::new(), &changed].map(|it| effective(&broker, &name, it));
             note_records(plan, &old, &new, &topic, cluster);
             note_others(plan, &old, &new);
+            note_earlier_compaction(plan, &old, &new);
             let mirror = "ottla.mirror.of";
             if changed.contains_key(mirror) {
                 let text = "a link or a restore writes the topic only while it is named in";
@@ -110,6 +111,10 @@ fn note_records(
             |it: &PartitionRow| Some(it.tier.as_ref()?.local_start_offset - it.start_offset?);
         let counts = topic.partitions.iter().map(|it| Some(remote(it)?.max(0)));
         note(rule.to_owned(), "up to", counts.sum());
+    }
+    if let (Some(age_ms), Some(1..)) = (limit(|it| it.retention_ms), total) {
+        let text = format!("all current records may be gone in {}", age(age_ms));
+        plan.warnings.push(text);
     }
 }
 
@@ -192,6 +197,38 @@ fn note_others(plan: &mut ConfigPlan, old: &TopicConfig, new: &TopicConfig) {
     if new.unclean_leader_election && !old.unclean_leader_election {
         warn("an election may lose acknowledged records");
     }
+}
+
+/// Adds the settings that make the compaction of an already compacted topic start sooner.
+fn note_earlier_compaction(plan: &mut ConfigPlan, old: &TopicConfig, new: &TopicConfig) {
+    if !(old.cleanup_policy.compact && new.cleanup_policy.compact) {
+        return;
+    }
+    let mut note = |applies: bool, cause: &str| {
+        if applies {
+            let text = format!("replaced values may be deleted sooner, because {cause}");
+            plan.deletes.push(text);
+        }
+    };
+    let lag = age(new.max_compaction_lag_ms.unsigned_abs());
+    note(
+        new.max_compaction_lag_ms < old.max_compaction_lag_ms,
+        &format!("compaction is due after {lag}"),
+    );
+    let size = |it: &TopicConfig| it.internal_segment_bytes.unwrap_or(it.segment_bytes);
+    note(
+        new.segment_ms < old.segment_ms || size(new) < size(old),
+        "segments are closed earlier",
+    );
+    note(
+        new.min_cleanable_dirty_ratio < old.min_cleanable_dirty_ratio,
+        "fewer new records start a compaction",
+    );
+    let mut requested = new.compact_to.iter();
+    note(
+        requested.any(|(partition, offset)| old.compact_to.get(partition) < Some(offset)),
+        "ottla.compact.to starts a compaction",
+    );
 }
 
 /// Writes an age in the largest unit that divides it, so that a mistaken unit is noticed.
