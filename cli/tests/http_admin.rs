@@ -91,3 +91,9 @@ fn a_plan_names_the_settings_that_delete_sooner() {
     require!(CURL, JQ);
     run("later_deletions");
 }
+
+#[test]
+fn a_plan_warns_of_the_first_and_the_last_acl_of_an_open_resource() {
+    require!(CURL, JQ);
+    run("only_acls");
+}

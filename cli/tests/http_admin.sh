@@ -267,6 +267,26 @@ later_deletions() {
     holds '.plan.warnings | any(contains("may be gone in 1 hour"))'
 }
 
+only_acls() {
+    start --override allow.everyone.if.no.acl.found=true \
+        --override authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+    local rule='/admin/acls?principal=ann&operation=READ&resource=TOPIC'
+    is 200 "$rule&name=pay&dry_run" -X POST
+    holds '.warnings[0] | contains("locked out")'
+    is 204 "$rule&name=pay" -X POST
+    is 200 "$rule&name=pay&dry_run" -X DELETE
+    holds '.warnings[0] | contains("opens to everyone")'
+    for wider in 'name=*' 'name=pay&pattern=PREFIXED'; do
+        is 200 "$rule&$wider&dry_run" -X POST
+        holds '.warnings[0] | contains("each TOPIC")'
+    done
+    is 204 "$rule&name=p&pattern=PREFIXED" -X POST
+    is 200 "$rule&name=pay&dry_run" -X DELETE
+    holds '.warnings == []'
+    is 200 "$rule&name=post&dry_run" -X POST
+    holds '.warnings == []'
+}
+
 # register STATUS TYPE: registers a schema of a primitive type under a subject of that name.
 register() {
     is "$1" "/schema-registry/subjects/$2/versions" -d "{\"schema\": \"\\\"$2\\\"\"}"

@@ -17,6 +17,7 @@ import {
   matches,
   p,
   problemBox,
+  sentences,
   tabbed,
   table,
   title,
@@ -171,13 +172,15 @@ function newAcl() {
     host: values().host || "*",
     pattern: pattern.value,
   });
-  const show = () => [
+  /** @param {{warnings: string[]}} plan */
+  const show = ({ warnings }) => [
     h("pre", {}, Object.values(body()).join(" ")),
     p(
       permission.value === "DENY"
         ? "The principal loses this right, even if another ACL allows it."
         : "The principal gains this right, unless another ACL denies it.",
     ),
+    ...sentences(warnings),
   ];
   checked(
     "New ACL",
@@ -206,7 +209,10 @@ function acls() {
     checked(
       "Delete the ACL",
       () => ["DELETE", `admin/acls${query(acl)}`],
-      () => [h("pre", {}, Object.values(acl).join(" ")), p(effect)],
+      ({ warnings }) => [
+        h("pre", {}, Object.values(acl).join(" ")),
+        ...(warnings.length > 0 ? sentences(warnings) : [p(effect)]),
+      ],
       ["Delete", reload],
     );
   };

@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use ottla_admin::acls::{AccessQuery, check_can_match, principal, words};
 use ottla_client::acls;
-use ottla_security::acl::{Acl, CLUSTER, Operation, PatternType, Permission, ResourceType};
+use ottla_security::acl::{Acl, Acls, CLUSTER, Operation, PatternType, Permission, ResourceType};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -129,6 +129,37 @@ pub(crate) async fn list(node: UserSession) -> Answer<Json<Rules>> {
     .await
 }
 
+/// The result of a dry run.
+#[derive(Default, Serialize)]
+struct Plan {
+    warnings: Vec<String>,
+}
+
+impl Plan {
+    /// Warns of `effect` if `acl` matches a resource that none of the `others` matches.
+    fn note_only_acl(&mut self, acl: &Acl, others: Vec<Acl>, effect: &str) {
+        let mut rest = Acls::default();
+        for other in others {
+            rest.insert(other);
+        }
+        let (kind, name) = (acl.resource_type.name(), &*acl.name);
+        // NUL stands for a name, or a suffix, that no ACL mentions.
+        let (sample, what) = match (acl.pattern_type, name) {
+            (PatternType::Prefixed, _) => (
+                format!("{name}\0"),
+                format!("each {kind} with the prefix {name} and no other ACL"),
+            ),
+            (_, "*") => ("\0".to_owned(), format!("each {kind} with no other ACL")),
+            _ => (name.to_owned(), format!("{kind} {name}")),
+        };
+        let is_only = rest.of(acl.resource_type, &sample).next().is_none();
+        if is_only {
+            let text = format!("with allow.everyone.if.no.acl.found=true, {what} {effect}");
+            self.warnings.push(text);
+        }
+    }
+}
+
 pub(crate) async fn create(
     node: UserSession,
     Change(rule, dry_run): Change<Rule>,
@@ -139,8 +170,16 @@ pub(crate) async fn create(
     if !dry_run.0 {
         node.ask(|cluster| Ok(acls::create(cluster, &[acl])?))
             .await?;
+        return Ok(dry_run.done());
     }
-    Ok(dry_run.done())
+    let mut plan = Plan::default();
+    if node.config.rights.policy.allows_without_acl {
+        let all = node.ask(|cluster| Ok(acls::describe(cluster)?)).await?;
+        let effect = "is open to everyone now; after this first ACL, everyone but super users is \
+                      locked out of whatever no ACL allows";
+        plan.note_only_acl(&acl, all, effect);
+    }
+    Ok(dry_run.answer(plan))
 }
 
 pub(crate) async fn delete(
@@ -149,8 +188,10 @@ pub(crate) async fn delete(
 ) -> Answer<Response> {
     let acl = rule.acl()?;
     must_have_authorizer(&node)?;
+    let allows_without_acl = node.config.rights.policy.allows_without_acl;
     node.ask(move |cluster| {
-        if !acls::describe(cluster)?.contains(&acl) {
+        let mut all = acls::describe(cluster)?;
+        if !all.contains(&acl) {
             let hint = "GET /admin/acls lists the ACLs";
             return Err(Problem::new(
                 StatusCode::NOT_FOUND,
@@ -161,8 +202,14 @@ pub(crate) async fn delete(
         }
         if !dry_run.0 {
             acls::delete(cluster, &[acl])?;
+            return Ok(dry_run.done());
         }
-        Ok(dry_run.done())
+        let mut plan = Plan::default();
+        if allows_without_acl {
+            all.retain(|other| *other != acl);
+            plan.note_only_acl(&acl, all, "loses its last ACL, and opens to everyone");
+        }
+        Ok(dry_run.answer(plan))
     })
     .await
 }
