@@ -8,6 +8,7 @@ use std::process::{Child, Command, Output, Stdio};
 use ottla_testkit::dev::Broker;
 
 use crate::OTTLA;
+use crate::shell::Shell;
 
 fn start(broker: &Broker, arguments: &[&str]) -> Child {
     Command::new(OTTLA)
@@ -106,4 +107,24 @@ fn what_a_producer_has_open_is_shown_and_aborted() {
     assert!(lines(&broker, "t", "read_committed").is_empty());
     let unknown = ottla(&broker, &["transaction", "describe", "nobody"], "");
     assert_eq!(unknown.status.code(), Some(3));
+}
+
+#[test]
+fn a_read_with_an_end_commits_no_offset_past_that_end() {
+    let sh = Shell::new();
+    // The input needs several fetches, so the last one also returns the late record.
+    sh.prints(
+        r"create in -p 1; seq -f '%01000g' 3000 | ottla produce in >&2
+        for _ in 1 2; do
+            ottla transact --from in --to out --group g --batch 500 -- sh -c \
+                'cut -c 1-4; [ -e written ] || ottla produce in late >written' >&2
+        done
+        ottla consume out -e | uniq -c | xargs",
+        "3000 0000 1 late",
+    );
+    sh.prints(
+        "create t -p 1; put t k=1 k=2; put t k=3
+        for end in '--until 1' -e; do ottla consume t -g h --offset start $end; done | xargs",
+        "1 2 3",
+    );
 }

@@ -462,7 +462,9 @@ fn unpack(
                 into.push(record);
             }
         }
-        span.next_offset = span.next_offset.max(batch.last_offset().0 + 1);
+        // Callers commit this offset, so it must not pass the unread records after the stop.
+        let end = span.stop_offset.min(batch.last_offset().0 + 1);
+        span.next_offset = span.next_offset.max(end);
         data = &data[batch.size_bytes()..];
     }
     Ok(())

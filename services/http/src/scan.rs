@@ -257,10 +257,6 @@ impl Scan {
                 .into());
         }
         self.reader.assign(spans, leaders);
-        // A cursor that is already past its stop must not move back.
-        for (at, offset) in &mut stop {
-            *offset = next.get(at).map_or(*offset, |first| (*offset).max(*first));
-        }
         self.stops = stop;
         Ok(())
     }
@@ -279,12 +275,7 @@ impl Scan {
 
     pub(crate) fn cursor(&self) -> Cursor {
         let next = self.reader.next_offsets().into_iter();
-        // The reader also passes over the fetched batches that are beyond the stop.
-        let within = next.map(|(at, offset)| {
-            let stop = self.stops.get(&at).copied().unwrap_or(offset);
-            (at.1, offset.min(stop))
-        });
-        Cursor(within.collect())
+        Cursor(next.map(|(at, offset)| (at.1, offset)).collect())
     }
 
     /// Polls once, within the limits of [`PORTION`], and returns up to `at_most` matching records.
