@@ -77,6 +77,19 @@ fn the_undo_of_a_second_job_does_not_bring_the_first_one_back() {
 }
 
 #[test]
+fn an_undo_continues_where_narrower_ones_have_stopped() {
+    require!(JQ);
+    let sh = Shell::new();
+    sh.prints(
+        r#"create t -p 1; put t k=1; put t -H job=a k=2 k=3; put t -H job=b k=4
+        for writes in '0:1 -H job=b' '0:2 -H job=a' '0:1 -H job=a' '0:1 -H job=b'; do
+            ottla state undo t --from $writes -y >&2; dump t
+        done | paste -sd' '"#,
+        "k=3 k=2 k=1 k=1",
+    );
+}
+
+#[test]
 fn an_undo_that_is_not_safe_changes_nothing() {
     require!(JQ);
     let sh = after_a_faulty_job();

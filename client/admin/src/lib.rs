@@ -2,6 +2,7 @@
 //! cluster, so the brokers authorize and audit its requests. The crate prints nothing.
 
 pub mod acls;
+mod append_order;
 pub mod balance;
 pub mod blame;
 pub mod corrections;

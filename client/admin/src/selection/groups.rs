@@ -11,6 +11,7 @@ use ottla_state::{Brokers, Offsets, StateError};
 use super::fold::{Fold, Total, without_value};
 use super::values::Decode;
 use super::{failed, fold_history};
+use crate::append_order::AppendOrder;
 
 /// The approximate memory for a key, and for a buffered event, without their bytes.
 const KEY_BYTES: usize = 512;
@@ -34,7 +35,7 @@ struct Slot {
     total: Total,
     /// For a key in several partitions: its events with their append times. They can be folded
     /// only when all have been read.
-    buffered: Option<Vec<(i64, Entry)>>,
+    buffered: Option<AppendOrder<Entry>>,
     size_bytes: usize,
 }
 
@@ -89,7 +90,7 @@ impl Group {
         };
         let before = slot.size_bytes;
         if let Some(events) = &mut slot.buffered {
-            events.push((i64::MIN, event));
+            events.push(position(&event), event);
             slot.size_bytes += EVENT_BYTES + record.size_bytes();
         } else {
             slot.size_bytes -= slot.total.size_bytes();
@@ -142,7 +143,7 @@ impl Groups {
         let scattered = self.state.scattered().keys_only();
         scattered.visit(brokers, |_, record| {
             if let Some(slot) = group.slot(record) {
-                slot.buffered = Some(Vec::new());
+                slot.buffered = Some(AppendOrder::default());
             }
         })?;
         let mut pages = Pages::of(&self.state.cut, &self.events_of(&group));
@@ -167,7 +168,7 @@ impl Groups {
         self.keys_max = 2 * group.slots.len();
         let mut entries = Vec::with_capacity(group.slots.len());
         for mut slot in group.slots {
-            for (_, event) in in_append_order(slot.buffered.unwrap_or_default()) {
+            for event in slot.buffered.unwrap_or_default().into_sorted() {
                 slot.total.add(&self.fold, &event, decode);
             }
             entries.extend(slot.total.into_entry(&slot.last).map_err(failed)?);
@@ -214,17 +215,12 @@ impl Groups {
     ) -> Result<(), StateError> {
         let mut offsets = vec![Offsets::default(); self.events.len()];
         let buffers = group.slots.iter().flat_map(|slot| &slot.buffered);
-        for (_, event) in buffers.flatten() {
-            offsets[event.partition as usize].insert(event.record.offset.0);
-        }
+        buffers.for_each(|events| events.add_offsets_to(&mut offsets));
         let mut untimed: u64 = offsets.iter().map(Offsets::len).sum();
         let keys = Pages::of(&self.state.cut, &offsets).keys_only();
         keys.visit(brokers, |place, record| {
-            if let Some(events) = group.slot(record).and_then(|slot| slot.buffered.as_mut())
-                && let Ok(at) = events.binary_search_by_key(&place, |(_, event)| position(event))
-            {
-                events[at].0 = record.timestamp;
-                untimed -= 1;
+            if let Some(events) = group.slot(record).and_then(|slot| slot.buffered.as_mut()) {
+                untimed -= u64::from(events.set_time(place, record.timestamp));
             }
         })?;
         if untimed > 0 {
@@ -233,16 +229,4 @@ impl Groups {
         }
         Ok(())
     }
-}
-
-/// Sorts events, which are given by partition and offset, as [`ottla_state::topic::History`] does.
-fn in_append_order(mut events: Vec<(i64, Entry)>) -> Vec<(i64, Entry)> {
-    // Timestamps that substitute for append times may go backwards within a partition.
-    for at in 1..events.len() {
-        if events[at].1.partition == events[at - 1].1.partition {
-            events[at].0 = events[at].0.max(events[at - 1].0);
-        }
-    }
-    events.sort_by_key(|(time_ms, _)| *time_ms);
-    events
 }

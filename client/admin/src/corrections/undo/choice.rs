@@ -13,6 +13,11 @@ use crate::version::Version;
 /// The header of every record that an undo writes. Its value is the start of the undo's period.
 pub(super) const UNDO_HEADER: &str = "ottla-undo";
 
+pub(super) fn is_correction(version: &Version) -> bool {
+    let mut headers = version.entry.record.headers.iter();
+    headers.any(|it| it.0 == UNDO_HEADER.as_bytes())
+}
+
 /// A write is undone if it meets all of these conditions. The default selects every write.
 #[derive(Clone, Debug, Default)]
 pub struct Choice {

@@ -9,10 +9,11 @@ use ottla_client::value_codec::ValueCodec;
 use ottla_state::topic::{Entry, Pages, RecordPosition};
 use ottla_state::{Brokers, Offsets};
 
-use super::choice::Choice;
+use super::choice::{Choice, is_correction};
 use super::merge::Side;
 use super::period::Records;
 use super::replay::{Correction, Replay, Skipped};
+use crate::append_order::AppendOrder;
 use crate::version::Version;
 
 const MEMORY_BYTES_MAX: usize = 256 << 20;
@@ -44,17 +45,18 @@ pub(super) struct Notes {
 }
 
 #[derive(Default)]
-struct Slot {
-    replay: Replay,
+struct Slot<'a> {
+    replay: Replay<'a>,
     notes: Notes,
     /// Set for a key that is in several partitions.
     partitions: Vec<i32>,
-    /// The records of such a key, with their append times. They are replayed when all are read.
-    buffered: Vec<(i64, Version)>,
+    /// The records of such a key, or of one whose replay lacks its history. They are replayed when
+    /// all are read.
+    buffered: AppendOrder<Version>,
     buffered_bytes: usize,
 }
 
-impl Slot {
+impl Slot<'_> {
     fn size_bytes(&self) -> usize {
         self.replay.size_bytes() + self.buffered_bytes + size_of_val(&self.notes.skipped[..])
     }
@@ -62,15 +64,15 @@ impl Slot {
 
 /// The keys of one pass.
 #[derive(Default)]
-struct Slots {
-    by_key: BTreeMap<Vec<u8>, Box<Slot>>,
+struct Slots<'a> {
+    by_key: BTreeMap<Vec<u8>, Box<Slot<'a>>>,
     size_bytes: usize,
     /// The first key that is left to the next pass.
     end: Option<Vec<u8>>,
 }
 
-impl Slots {
-    fn get(&mut self, key: Option<&[u8]>) -> Option<&mut Slot> {
+impl<'a> Slots<'a> {
+    fn get(&mut self, key: Option<&[u8]>) -> Option<&mut Slot<'a>> {
         self.by_key.get_mut(key?).map(Box::as_mut)
     }
 
@@ -104,7 +106,7 @@ fn has(sets: &[Offsets], position: RecordPosition) -> bool {
     sets[position.partition as usize].contains(position.offset)
 }
 
-impl Passes<'_> {
+impl<'a> Passes<'a> {
     /// Plans the keys from `first` on.
     pub(super) fn pass(
         &self,
@@ -126,7 +128,10 @@ impl Passes<'_> {
             {
                 slots.by_key.entry(key.to_vec()).or_insert_with(|| {
                     slots.size_bytes += KEY_BYTES + key.len();
-                    Box::default()
+                    Box::new(Slot {
+                        replay: Replay::new(&self.choice.fields),
+                        ..Slot::default()
+                    })
                 });
                 // The records take most of the memory.
                 slots.shrink_to(memory_bytes / 3);
@@ -146,7 +151,10 @@ impl Passes<'_> {
                     slot.notes.has_undecided = true;
                 }
             })?;
-            self.read(brokers, codec, &mut slots, memory_bytes)?;
+            self.read(brokers, codec, &mut slots, memory_bytes, false)?;
+            if slots.by_key.values().any(|slot| slot.replay.lacks_history) {
+                self.read(brokers, codec, &mut slots, memory_bytes, true)?;
+            }
             self.read_append_times(brokers, &mut slots)?;
         }
         let plans = slots
@@ -160,18 +168,21 @@ impl Passes<'_> {
         })
     }
 
+    /// A repeated read buffers the records of the keys whose replays lack their history.
     fn read(
         &self,
         brokers: &mut dyn Brokers,
         codec: &mut dyn ValueCodec,
-        slots: &mut Slots,
+        slots: &mut Slots<'a>,
         memory_bytes: usize,
+        is_repeated: bool,
     ) -> Outcome {
         let cut = &self.records.latest.cut;
         let mut pages = Pages::of(cut, &self.records.replayed);
         while let Some(page) = pages.next(brokers)? {
             page.each(|record| {
-                let Some(slot) = slots.get(record.key()) else {
+                let slot = slots.get(record.key());
+                let Some(slot) = slot.filter(|it| !is_repeated || it.replay.lacks_history) else {
                     return Ok(());
                 };
                 let entry = Entry {
@@ -180,11 +191,11 @@ impl Passes<'_> {
                 };
                 let version = Version::of(entry, &cut.topic, codec)?;
                 let before = slot.size_bytes();
-                if slot.partitions.is_empty() {
+                if slot.partitions.is_empty() && !is_repeated {
                     self.replay(slot, version);
                 } else {
                     slot.buffered_bytes += version.size_bytes();
-                    slot.buffered.push((i64::MIN, version));
+                    slot.buffered.push(version.position(), version);
                 }
                 let after = slot.size_bytes();
                 if after - slot.replay.size_bytes() > memory_bytes {
@@ -203,17 +214,16 @@ impl Passes<'_> {
         Ok(())
     }
 
-    fn replay(&self, slot: &mut Slot, version: Version) {
+    fn replay(&self, slot: &mut Slot<'a>, version: Version) {
         let position = version.position();
         let notes = &mut slot.notes;
         notes.has_undecodable |= version.is_undecodable;
         if has(&self.records.initial, position) {
-            slot.replay = Replay::from(version);
+            slot.replay.begin_with(version);
             return;
         }
-        let is_deletion = version.json.is_none();
-        let fields = has(&self.chosen, position).then_some(&self.choice.fields[..]);
-        let skipped = slot.replay.add(version, fields);
+        let is_deletion = version.json.is_none() && !is_correction(&version);
+        let skipped = slot.replay.add(version, has(&self.chosen, position));
         notes.is_gone = is_deletion && skipped == Skipped::Nothing && notes.writes > 0;
         if skipped != Skipped::Nothing {
             notes.writes += 1;
@@ -223,23 +233,16 @@ impl Passes<'_> {
         }
     }
 
-    fn read_append_times(&self, brokers: &mut dyn Brokers, slots: &mut Slots) -> Outcome {
+    fn read_append_times(&self, brokers: &mut dyn Brokers, slots: &mut Slots<'a>) -> Outcome {
         let mut offsets = vec![Offsets::default(); self.chosen.len()];
-        for (_, version) in slots.by_key.values().flat_map(|slot| &slot.buffered) {
-            let RecordPosition { partition, offset } = version.position();
-            offsets[partition as usize].insert(offset);
+        for slot in slots.by_key.values() {
+            slot.buffered.add_offsets_to(&mut offsets);
         }
         let mut untimed: u64 = offsets.iter().map(Offsets::len).sum();
         let keys = Pages::of(&self.records.latest.cut, &offsets).keys_only();
         keys.visit(brokers, |position, record| {
-            if let Some(Slot { buffered, .. }) = slots.get(record.key())
-                && let Ok(at) = buffered.binary_search_by_key(&position, |it| it.1.position())
-            {
-                // Timestamps that substitute for append times may go backwards in a partition.
-                let before = buffered[..at].last();
-                let before = before.filter(|it| it.1.entry.partition == position.partition);
-                buffered[at].0 = before.map_or(i64::MIN, |it| it.0).max(record.timestamp);
-                untimed -= 1;
+            if let Some(slot) = slots.get(record.key()) {
+                untimed -= u64::from(slot.buffered.set_time(position, record.timestamp));
             }
         })?;
         if untimed > 0 {
@@ -253,9 +256,15 @@ impl Passes<'_> {
         Ok(())
     }
 
-    fn plan(&self, key: Vec<u8>, mut slot: Slot, codec: &mut dyn ValueCodec) -> KeyPlan {
-        slot.buffered.sort_by_key(|(time_ms, _)| *time_ms);
-        for (_, version) in std::mem::take(&mut slot.buffered) {
+    fn plan(&self, key: Vec<u8>, mut slot: Slot<'a>, codec: &mut dyn ValueCodec) -> KeyPlan {
+        if slot.replay.lacks_history || !slot.partitions.is_empty() {
+            slot.replay = Replay::with_history(&self.choice.fields);
+            slot.notes = Notes {
+                has_undecided: slot.notes.has_undecided,
+                ..Notes::default()
+            };
+        }
+        for version in std::mem::take(&mut slot.buffered).into_sorted() {
             self.replay(&mut slot, version);
         }
         let mut plan = KeyPlan {

@@ -2,8 +2,8 @@
 //!
 //! A chosen write is skipped, and every other write is merged in as a change of fields. The replay
 //! runs twice side by side, once for each [`Side`] of a conflict. The two results differ exactly in
-//! the fields that are conflicts. An earlier undo is an ordinary write that agrees with the result,
-//! so a second run finds nothing to do.
+//! the fields that are conflicts. The record of an earlier run agrees with one of the results, so a
+//! second run finds nothing to do.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -14,9 +14,9 @@ use ottla_client::row;
 use ottla_client::value_codec::ValueCodec;
 use ottla_protocol::schema_id::Part;
 
-use super::choice::FieldPath;
-use super::merge::{Side, merge, without_change};
-use crate::json::{Object, differences, is_same};
+use super::choice::{FieldPath, is_correction};
+use super::merge::{Side, merge, merge_correction, without_change};
+use crate::json::{Edited, Object, differences, is_same};
 use crate::version::Version;
 
 type Value = Option<Bytes>;
@@ -63,7 +63,9 @@ pub(super) enum Skipped {
 }
 
 #[derive(Default)]
-pub(super) struct Replay {
+pub(super) struct Replay<'a> {
+    /// The fields to undo, where none means all.
+    fields: &'a [FieldPath],
     pub(super) last: Option<Rc<Version>>,
     /// The last record that is not undone. The result gets its schema and its headers.
     last_kept: Option<Rc<Version>>,
@@ -74,8 +76,14 @@ pub(super) struct Replay {
     earlier: Value,
     /// The value of the last chosen write, and `earlier` at that time.
     last_chosen: Option<[Value; 2]>,
+    /// Whether another write has deleted the key since the last chosen one.
+    is_deleted: bool,
     /// The results may have come from a decoded value.
     has_met_schema: bool,
+    /// Each value that was replaced, with `later` and `earlier` at its time.
+    history: Option<Vec<[Value; 3]>>,
+    /// The record of a different undo was met, so the replay must be repeated with a history.
+    pub(super) lacks_history: bool,
 }
 
 /// The result for one key.
@@ -94,68 +102,143 @@ fn merged([old, new, earlier]: [&Value; 3], side: Side) -> Value {
     }
 }
 
-impl Replay {
-    /// Begins with the key's record at the start of the period.
-    pub(super) fn from(version: Version) -> Replay {
-        let version = Rc::new(version);
+fn owned(json: Edited<'_>) -> Value {
+    json.map(|json| json.into_owned().into())
+}
+
+impl<'a> Replay<'a> {
+    /// Returns a replay whose size does not grow with the number of records.
+    pub(super) fn new(fields: &'a [FieldPath]) -> Replay<'a> {
         Replay {
-            has_met_schema: version.has_schema,
-            later: version.json.clone(),
-            earlier: version.json.clone(),
-            last_kept: Some(Rc::clone(&version)),
-            last_clean: Some(Rc::clone(&version)),
-            last: Some(version),
-            last_chosen: None,
+            fields,
+            ..Replay::default()
         }
     }
 
-    /// Adds the next record. A chosen one comes with the fields to undo, where none means all.
-    pub(super) fn add(&mut self, version: Version, chosen: Option<&[FieldPath]>) -> Skipped {
-        let old = self.last.as_ref().and_then(|last| last.json.clone());
-        let mut new = version.json.clone();
-        for FieldPath(path) in chosen.unwrap_or_default() {
-            let json = without_change([old.as_deref(), new.as_deref()], path, 0);
-            new = json.map(|json| json.into_owned().into());
+    pub(super) fn with_history(fields: &'a [FieldPath]) -> Replay<'a> {
+        Replay {
+            history: Some(Vec::new()),
+            ..Replay::new(fields)
         }
-        let skipped = match chosen {
-            Some([]) => Skipped::All,
+    }
+
+    /// Begins again with the key's record at the start of the period.
+    pub(super) fn begin_with(&mut self, version: Version) {
+        self.last_chosen = None;
+        self.accept(version);
+    }
+
+    /// Makes a record the result.
+    fn accept(&mut self, version: Version) {
+        let version = Rc::new(version);
+        self.has_met_schema = version.has_schema;
+        self.later = version.json.clone();
+        self.earlier = version.json.clone();
+        self.last_kept = Some(Rc::clone(&version));
+        self.last_clean = Some(Rc::clone(&version));
+        self.last = Some(version);
+    }
+
+    pub(super) fn add(&mut self, version: Version, is_chosen: bool) -> Skipped {
+        let old = self.last.as_ref().and_then(|last| last.json.clone());
+        if let Some(history) = &mut self.history {
+            history.push([&old, &self.later, &self.earlier].map(Value::clone));
+        }
+        let new = match is_chosen {
+            true => self.narrowed(old.clone(), &version.json),
+            false => version.json.clone(),
+        };
+        let skipped = match self.fields {
+            [] if is_chosen => Skipped::All,
             _ if new == version.json => Skipped::Nothing,
             _ if is_same(old.as_deref(), new.as_deref(), 0) => Skipped::All,
             _ => Skipped::Part,
         };
+        if skipped == Skipped::Nothing && self.last_chosen.is_some() && is_correction(&version) {
+            self.add_correction(&old, version);
+            return skipped;
+        }
         // A deletion that is not undone is final, because it may have erased personal data.
         if skipped == Skipped::Nothing && new.is_none() {
-            *self = Replay::from(version);
+            self.is_deleted = true;
+            self.accept(version);
             return skipped;
         }
         let version = Rc::new(version);
         // A period that ends at the present includes the record of an earlier run.
-        let is_written = |result: &Value| is_same(result.as_deref(), version.json.as_deref(), 0);
-        if skipped != Skipped::Nothing
-            && let Some(earlier) = self.earlier_result()
-            && (is_written(&self.later) || earlier != self.later && is_written(&earlier))
-        {
+        if skipped != Skipped::Nothing && self.side_of(&version).is_some() {
             self.last = Some(version);
             return Skipped::All;
         }
         if skipped != Skipped::All {
-            self.has_met_schema |= version.has_schema;
             // Any write shows that its writer wants the key to exist, even if it changes nothing.
             self.later = merged([&old, &new, &self.later], Side::Later).or_else(|| new.clone());
             self.earlier = merged([&old, &new, &self.earlier], Side::Earlier);
-            self.last_kept = Some(Rc::clone(&version));
-            if self.earlier == version.json {
-                self.last_clean = Some(Rc::clone(&version));
-            }
+            self.keep(&version);
         }
         if skipped != Skipped::Nothing {
             self.last_chosen = Some([version.json.clone(), self.earlier.clone()]);
+            self.is_deleted = false;
         }
         self.last = Some(version);
         skipped
     }
 
-    /// Returns an upper estimate of the size in memory.
+    fn keep(&mut self, version: &Rc<Version>) {
+        self.has_met_schema |= version.has_schema;
+        self.last_kept = Some(Rc::clone(version));
+        if self.earlier == version.json {
+            self.last_clean = Some(Rc::clone(version));
+        }
+    }
+
+    /// Returns the side whose result this record has.
+    fn side_of(&self, version: &Version) -> Option<Side> {
+        let earlier = self.earlier_result()?;
+        let is_written = |result: &Value| is_same(result.as_deref(), version.json.as_deref(), 0);
+        if is_written(&earlier) {
+            return Some(Side::Earlier);
+        }
+        (earlier != self.later && is_written(&self.later)).then_some(Side::Later)
+    }
+
+    /// Adds the record of an earlier undo. That is no change of its own, and so causes no conflict.
+    fn add_correction(&mut self, old: &Value, version: Version) {
+        let side = self.side_of(&version);
+        match (side, &self.history) {
+            (Some(Side::Earlier), _) => return self.accept(version),
+            (Some(Side::Later), _) => self.later = version.json.clone(),
+            (None, None) => self.lacks_history = true,
+            (None, Some(history)) => {
+                let corrected = |result: &Value, column: usize, side| {
+                    let history = history
+                        .iter()
+                        .map(|it| [it[0].as_deref(), it[column].as_deref()]);
+                    let three = [old, &version.json, result].map(Option::as_deref);
+                    let json = merge_correction(three, &Vec::from_iter(history), side, 0);
+                    self.narrowed(owned(json), &version.json)
+                };
+                (self.later, self.earlier) = (
+                    corrected(&self.later, 1, Side::Later),
+                    corrected(&self.earlier, 2, Side::Earlier),
+                );
+                self.is_deleted = version.json.is_none() && self.later.is_none();
+                if self.is_deleted {
+                    return self.accept(version);
+                }
+            }
+        }
+        // After a chosen write, the record may have the schema and the headers of another such.
+        let follows_kept =
+            self.last.as_ref().map(Rc::as_ptr) == self.last_kept.as_ref().map(Rc::as_ptr);
+        let version = Rc::new(version);
+        if version.json.is_some() && (side.is_some() || follows_kept) {
+            self.keep(&version);
+        }
+        self.last = Some(version);
+    }
+
+    /// Returns an upper estimate of the size in memory, without the history.
     pub(super) fn size_bytes(&self) -> usize {
         let versions = [&self.last, &self.last_kept, &self.last_clean]
             .into_iter()
@@ -172,8 +255,25 @@ impl Replay {
     fn earlier_result(&self) -> Option<Value> {
         // A writer with a stale copy can bring a faulty value back after it was corrected. That is
         // a conflict, so that the user hears of it.
-        let [faulty, then] = self.last_chosen.as_ref()?;
-        Some(merged([faulty, &self.earlier, then], Side::Later))
+        let [faulty, then] = self.last_chosen.as_ref().filter(|_| !self.is_deleted)?;
+        let earlier = merged([faulty, &self.earlier, then], Side::Later);
+        Some(self.narrowed(earlier, &self.later))
+    }
+
+    /// Returns `result` with all fields that are not to be undone taken from `rest`.
+    fn narrowed(&self, result: Value, rest: &Value) -> Value {
+        if self.fields.is_empty() {
+            return result;
+        }
+        self.fields
+            .iter()
+            .fold(rest.clone(), |value, FieldPath(path)| {
+                owned(without_change(
+                    [result.as_deref(), value.as_deref()],
+                    path,
+                    0,
+                ))
+            })
     }
 
     pub(super) fn finish(&self, side: Side, topic: &str, codec: &mut dyn ValueCodec) -> Correction {

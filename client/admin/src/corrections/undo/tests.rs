@@ -10,9 +10,11 @@ use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
+use super::choice::UNDO_HEADER;
 use super::replay::Replay;
 use super::{Action, FieldPath, Side};
 use crate::fields::child_path;
+use crate::json::leaves;
 use crate::version::Version;
 
 struct NoSchemas;
@@ -32,25 +34,26 @@ impl ValueCodec for NoSchemas {
 }
 
 /// Undoes the values that begin with `!`. The values are separated by `|`, `-` is a tombstone, and
-/// `'` stands for `"`. Returns the appended value, and the fields that are conflicts.
+/// `'` stands for `"`. An earlier undo has written those with `^`. Returns the appended value, and
+/// the fields that are conflicts.
 fn undo(history: &str, fields: &[&str], side: Side) -> (Option<String>, Vec<String>) {
     let fields = Vec::from_iter(fields.iter().map(|it| it.parse().expect("it is a path")));
-    let mut replay = Replay::default();
+    let mut replay = Replay::with_history(&fields);
     for written in history.split('|') {
-        let value = written.trim_start_matches('!').replace('\'', "\"");
+        let value = written.trim_start_matches(['!', '^']).replace('\'', "\"");
         let record = Record {
             offset: Offset(0),
             timestamp: 0,
             key: Some("key".into()),
             value: (value != "-").then(|| value.into()),
-            headers: Vec::new(),
+            headers: Vec::from_iter(written.contains('^').then(|| (UNDO_HEADER.into(), None))),
         };
         let entry = Entry {
             partition: 0,
             record,
         };
         let version = Version::of(entry, "t", &mut NoSchemas).expect("it needs no registry");
-        replay.add(version, written.starts_with('!').then_some(&fields[..]));
+        replay.add(version, written.starts_with('!'));
     }
     let correction = replay.finish(side, "t", &mut NoSchemas);
     let value = correction.record.map(|record| {
@@ -155,6 +158,128 @@ fn named_fields_narrow_what_is_undone() {
     assert_eq!(undo("{'a':5}|!-", &["a"], Side::Later).0, None);
 }
 
+#[test]
+fn the_earlier_side_of_a_conflict_changes_only_the_named_fields() {
+    for (history, expected) in [
+        (
+            "{'o':{'a':1,'b':1}}|!{}|{'o':{'a':7}}",
+            "{'o':{'a':7,'b':1}}",
+        ),
+        ("{}|!{'o':{'b':1}}|{'o':{'b':1,'c':9}}", "{'o':{'c':9}}"),
+    ] {
+        assert_eq!(
+            undo(history, &["o.b"], Side::Earlier),
+            (Some(expected.into()), vec![".o.b".into()])
+        );
+    }
+}
+
+#[test]
+fn a_faulty_value_that_another_undo_has_restored_is_undone() {
+    for (history, expected) in [
+        ("{'a':1}|!{'a':2}|!{'a':3}|^{'a':2}", "{'a':1}"),
+        (
+            "{'a':1}|!{'a':2}|{'a':3}|{'a':3,'b':4}|^{'a':2,'b':4}",
+            "{'a':1,'b':4}",
+        ),
+        ("{'a':1}|!{'a':2}|-|^{'a':2}", "{'a':1}"),
+        (
+            "{'a':1,'b':1}|{'a':1,'b':2}|!{'a':3,'b':2}|-|^{'a':3,'b':1}",
+            "{'a':1,'b':1}",
+        ),
+        ("!{'a':1}|!{'a':2}|^{'a':1}", "-"),
+        ("x|!-|y|^-", "x"),
+    ] {
+        assert_eq!(
+            undo(history, &[], Side::Later),
+            (Some(expected.into()), vec![]),
+            "{history}"
+        );
+    }
+}
+
+#[test]
+fn a_conflict_outlasts_the_records_of_undos() {
+    for (history, earlier) in [
+        ("!{'a':0}|{'a':0,'b':1}|!-|^{'a':0,'b':1}", "-"),
+        (
+            "{'a':5}|!{'a':0}|{'a':7}|{'a':0}|{'a':9}|^{'a':0}",
+            "{'a':5}",
+        ),
+        ("!x|^-|x", "-"),
+    ] {
+        let (value, conflicts) = undo(history, &[], Side::Later);
+        assert_eq!((value, conflicts.len()), (None, 1), "{history}");
+        assert_eq!(
+            undo(history, &[], Side::Earlier).0.as_deref(),
+            Some(earlier)
+        );
+    }
+}
+
+/// The values of one key, each with its writer: a job's letter, `^` for an undo, or a space.
+struct Log(Vec<(char, Value)>);
+
+impl Log {
+    /// Undoes a job's writes from an index on. Returns whether that has changed the key.
+    fn undo(&mut self, job: char, from: usize) -> bool {
+        let writes = self.0.iter().enumerate().skip(from - 1);
+        let writes = writes.map(|(at, (writer, value))| match writer {
+            '^' => format!("^{value}"),
+            _ if *writer == job && at >= from => format!("!{value}"),
+            _ => value.to_string(),
+        });
+        let (Some(value), _) = undo(&Vec::from_iter(writes).join("|"), &[], Side::Later) else {
+            return false;
+        };
+        let value = serde_json::from_str(&value.replace('\'', "\"")).expect("it is JSON");
+        self.0.push(('^', value));
+        true
+    }
+
+    fn latest(&self) -> &Value {
+        &self.0[self.0.len() - 1].1
+    }
+}
+
+#[test]
+fn undos_of_two_jobs_in_any_order_and_in_parts_end_in_a_replay_without_them() {
+    for seed in 0..3_000 {
+        let rng = &mut StdRng::seed_from_u64(seed);
+        let mut expected = json!({"a": 0, "o": {"b": 0, "c": 0}});
+        let mut log = Log(vec![(' ', expected.clone())]);
+        for id in 1..12 {
+            let writer = ['x', 'y', ' '][rng.random_range(0..3)];
+            if writer != ' ' && rng.random_bool(0.3) {
+                log.undo(writer, rng.random_range(1..=log.0.len()));
+                continue;
+            }
+            let field = ["/a", "/o/b", "/o/c"][rng.random_range(0..3)];
+            let set = |value: &mut Value| *value.pointer_mut(field).expect("it exists") = json!(id);
+            let mut value = log.latest().clone();
+            set(&mut value);
+            log.0.push((writer, value));
+            if writer == ' ' {
+                set(&mut expected);
+            }
+        }
+        // The undo of one job can resolve a conflict of the other.
+        assert!(
+            (0..12).any(|_| [log.undo('x', 1), log.undo('y', 1)] == [false; 2]),
+            "seed {seed}"
+        );
+        assert_eq!(*log.latest(), expected, "seed {seed}");
+    }
+}
+
+fn leaves_of_a_a(value: &str) -> Vec<(String, Vec<u8>)> {
+    let value = value.replace('\'', "\"");
+    let all = leaves(Some(value.as_bytes())).into_iter();
+    all.filter(|it| it.0.starts_with(".a.a"))
+        .map(|(path, leaf)| (path, leaf.to_vec()))
+        .collect()
+}
+
 fn any_json(rng: &mut StdRng, depth: u32) -> Value {
     match rng.random_range(0..8) {
         0 => Value::Null,
@@ -175,7 +300,7 @@ fn after_any_history_the_result_is_json_and_a_second_run_changes_nothing() {
     for seed in 0..20_000 {
         let rng = &mut StdRng::seed_from_u64(seed);
         let writes = (0..rng.random_range(1..7)).map(|_| {
-            let mark = if rng.random_bool(0.4) { "!" } else { "" };
+            let mark = ["!", "!", "", "", "^"][rng.random_range(0..5)];
             match rng.random_bool(0.1) {
                 true => format!("{mark}-"),
                 false => format!("{mark}{}", any_json(rng, 0)),
@@ -189,8 +314,16 @@ fn after_any_history_the_result_is_json_and_a_second_run_changes_nothing() {
             };
             let json = serde_json::from_str::<Value>(&value.replace('\'', "\""));
             assert!(value == "-" || json.is_ok(), "{history}: {value}");
+            if fields == ["a.b", "b"] {
+                let last = history.rsplit(['|', '!', '^']).next().unwrap_or_default();
+                assert_eq!(
+                    leaves_of_a_a(&value),
+                    leaves_of_a_a(last),
+                    "{history} {side:?}"
+                );
+            }
             // A period that ends at the present has the first run among its writes.
-            for mark in ["", "!"] {
+            for mark in ["^", "!^"] {
                 let again = format!("{history}|{mark}{value}");
                 assert_eq!(
                     undo(&again, fields, side).0,

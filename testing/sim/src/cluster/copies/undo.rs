@@ -110,11 +110,23 @@ fn connect() -> Outcome<Cluster> {
     ))
 }
 
-fn by_source(source: &str) -> Choice {
-    Choice {
-        headers: Vec::from_iter(format!("source={source}").parse()),
-        ..Choice::default()
-    }
+fn of_source(source: &str, from: &At, to: &At) -> Outcome<Undo> {
+    Ok(Undo {
+        period: retried(|| {
+            Ok(Period::resolve(
+                &mut Remote::new(&mut connect()?),
+                TOPIC,
+                from,
+                to,
+            )?)
+        })?,
+        choice: Choice {
+            headers: Vec::from_iter(format!("source={source}").parse()),
+            ..Choice::default()
+        },
+        side: Winner::Later,
+        plan: None,
+    })
 }
 
 fn time_between() -> At {
@@ -141,17 +153,19 @@ impl Script {
         let mut writer = Writer::new(connect()?, self.seed, self.scatters());
         writer.create_keys()?;
         let from = time_between();
-        (0..14).try_for_each(|_| writer.write(0.5))?;
+        (0..7).try_for_each(|_| writer.write(0.5))?;
+        let middle = time_between();
+        (0..7).try_for_each(|_| writer.write(0.5))?;
         let to = time_between();
+        // In these runs, the operator first misses the start of the job.
+        let partial = of_source(JOB, &middle, &to)?;
+        if self.seed.is_multiple_of(3) {
+            retried(|| self.undo(&partial))?;
+        }
         (0..4).try_for_each(|_| writer.write(0.0))?;
         let calm = time_between();
         let races = self.seed % 5 * 2;
-        let undo = Undo {
-            period: Period::resolve(&mut Remote::new(&mut connect()?), TOPIC, &from, &to)?,
-            choice: by_source(JOB),
-            side: Winner::Later,
-            plan: None,
-        };
+        let undo = of_source(JOB, &from, &to)?;
         ottla_platform::scope(|scope| {
             let concurrent = scope.spawn(|| writer.race(races, &self.is_appending));
             retried(|| self.undo(&undo))?;
@@ -165,25 +179,16 @@ impl Script {
         }
         // The corrections have the headers of good writes, but are none of theirs.
         let end = time_between();
-        let of_shop = Undo {
-            period: retried(|| {
-                Ok(Period::resolve(
-                    &mut Remote::new(&mut connect()?),
-                    TOPIC,
-                    &calm,
-                    &end,
-                )?)
-            })?,
-            choice: by_source("shop"),
-            ..undo
-        };
+        let of_shop = of_source("shop", &calm, &end)?;
         if races == 0 && retried(|| self.undo(&of_shop))?.0.writes > 0 {
             return Err(Error::invalid_input(
                 "an undo has chosen the records of an earlier one",
             ));
         }
         let histories = retried(|| model::histories(&mut connect()?))?;
-        model::check(&histories, &conflicts, &self.shared).map_err(Error::invalid_input)
+        let partial_from = ottla_client::cut::name(&partial.period.from);
+        model::check(&histories, &conflicts, &partial_from, &self.shared)
+            .map_err(Error::invalid_input)
     }
 
     /// Applies the undo, and returns the keys with conflicts.

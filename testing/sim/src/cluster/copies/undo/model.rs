@@ -60,13 +60,15 @@ pub(super) fn histories(cluster: &mut Cluster) -> Outcome<Vec<Vec<Record>>> {
     Ok(histories)
 }
 
+/// The records of the undo whose period begins at `partial_from` may still have faulty values.
 pub(super) fn check(
     histories: &[Vec<Record>],
     conflicts: &BTreeSet<Vec<u8>>,
+    partial_from: &str,
     shared: &Shared,
 ) -> Result<(), String> {
     for (number, records) in (0..).zip(histories) {
-        let outcome = check_key(records, conflicts.contains(&key(number)));
+        let outcome = check_key(records, conflicts.contains(&key(number)), partial_from);
         shared.count(
             outcome.map_err(|why| format!("key {number}: {why}: {records:?}"))?,
             1,
@@ -76,7 +78,11 @@ pub(super) fn check(
 }
 
 /// Returns the kind of the key's history.
-fn check_key(records: &[Record], is_listed: bool) -> Result<&'static str, String> {
+fn check_key(
+    records: &[Record],
+    is_listed: bool,
+    partial_from: &str,
+) -> Result<&'static str, String> {
     let mut actual = Value::Null;
     let mut expected = Value::Null;
     let mut is_conflict = false;
@@ -89,6 +95,7 @@ fn check_key(records: &[Record], is_listed: bool) -> Result<&'static str, String
             .filter_map(|it| str::from_utf8(it.1.as_deref()?).ok());
         match Vec::from_iter(texts)[..] {
             [JOB, ..] => {}
+            [.., from] if from == partial_from => {}
             [_, operation, id] => {
                 let id = id.parse().expect("an id is a number");
                 is_conflict |= before.pointer(operation) != expected.pointer(operation);
