@@ -5,6 +5,7 @@
 
 mod encodings;
 mod finding;
+mod protobuf;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,6 +34,8 @@ pub struct Search {
     /// The schemas that `keys` covers. A stored key with another schema is a doubt. With `None`,
     /// the user means only these exact bytes.
     pub schema_ids: Option<BTreeSet<i32>>,
+    /// Whether one of those schemas is Protobuf, which has several encodings of a key.
+    pub has_protobuf: bool,
     pub scope: Scope,
     /// The broker first drops the copies that nothing needs: the used blocks of a journal, cached
     /// records of the tier, and expired snapshots.

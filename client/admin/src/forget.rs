@@ -14,7 +14,7 @@ use ottla_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 use ottla_protocol::schema_id::{Part, SchemaId};
-use ottla_state::traces::{COMPACT_TO_KEY, CompactedLog, Gone, Search, Trace, sum_ms};
+use ottla_state::traces::{COMPACT_TO_KEY, CompactedLog, Gone, Place, Search, Trace, sum_ms};
 
 use crate::writer::Writer;
 pub use survey::Survey;
@@ -76,6 +76,20 @@ impl Plan {
 
     /// Returns when the values of a place will be gone, if this plan is applied now.
     pub fn gone_ms(&self, survey: &Survey, trace: &Trace) -> Option<i64> {
+        self.due_ms(survey, trace)
+            .filter(|_| !self.is_overdue(survey, trace))
+    }
+
+    /// Whether a table still has rows that the tombstones should have removed by now.
+    pub fn is_overdue(&self, survey: &Survey, trace: &Trace) -> bool {
+        trace.place == Place::Table
+            && matches!(trace.gone, Gone::AfterTombstone(_))
+            && self
+                .due_ms(survey, trace)
+                .is_some_and(|it| it < survey.now_ms())
+    }
+
+    fn due_ms(&self, survey: &Survey, trace: &Trace) -> Option<i64> {
         let is_new = |log: &CompactedLog| self.compactions.contains_key(&log.partition);
         let logs = logs_of(survey, trace);
         let time_ms = match trace.gone {

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use ottla_compat_tests::tier::{files, releases, with_tier};
 use ottla_testkit::wait::eventually;
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer as _, ThreadedProducer};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::*;
 
@@ -340,6 +340,7 @@ fn a_key_with_a_schema_is_found_in_all_its_versions() -> Result<()> {
         ))?;
         run(r#"produce t --key-schema t-key -k {"id":2} kept"#)?;
     }
+    run(r#"produce t --key-schema t-key -k {"id":1,"shop":"b"} kept"#)?;
     let with_header = Record {
         key: Some(vec![2]),
         headers: vec![("__key_schema_id".into(), vec![0, 0, 0, 0, 1].into())],
@@ -360,7 +361,64 @@ fn a_key_with_a_schema_is_found_in_all_its_versions() -> Result<()> {
     reports(b, &format!("{key} --yes"), 0, &[])?;
     reports(b, &format!("{key} --check"), 0, &[])?;
     assert_eq!(files_with_secret(root), Vec::<PathBuf>::new());
-    ensure!(run("state dump t")?.matches("kept").count() == 2);
+    ensure!(run("state dump t")?.matches("kept").count() == 3);
+    Ok(())
+}
+
+#[test]
+fn a_key_that_means_several_keys_erases_none_of_the_others() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let broker = single(folder.path(), |it| it)?;
+    let b = broker.bootstrap();
+    let run = |line: &str| ottla(&format!("{line} -b {b}"));
+    let register = |subject: &str, name: &str, text: &str| {
+        let file = folder.path().join(name);
+        std::fs::write(&file, text)?;
+        run(&format!("schema create {subject} {}", file.display()))
+    };
+    run(&format!("topic create a -p 1 {COMPACTED}"))?;
+    for default in [None, Some("eu"), Some("us")] {
+        let mut fields = vec![json!({"name": "id", "type": "int"})];
+        fields.extend(default.map(|it| json!({"name": "t", "type": "string", "default": it})));
+        let schema = json!({"type": "record", "name": "K", "fields": fields});
+        register("a-key", "key.avsc", &schema.to_string())?;
+        let value = default.unwrap_or("first");
+        run(&format!(
+            r#"produce a --key-schema a-key -k {{"id":1}} of-{value}"#
+        ))?;
+    }
+    reports(b, r#"a {"id":1} --key-schema a-key --yes"#, 2, &[])?;
+    reports(
+        b,
+        r#"a {"id":1,"t":"us"} --key-schema a-key --yes"#,
+        7,
+        &["replica may have"],
+    )?;
+    let state = run("state dump a")?;
+    ensure!(["of-first", "of-eu", "of-us"].map(|it| state.contains(it)) == [true, true, false]);
+
+    run(&format!(
+        "topic create p -p 1 {COMPACTED} {TABLE} -c ottla.table=state"
+    ))?;
+    let text = r#"syntax = "proto3"; message O { int32 id = 1; } message K { int32 id = 1; }"#;
+    register("p-key", "key.proto", text)?;
+    let key = r#"{"id":1} --key-schema p-key"#;
+    for name in ["O", "K"] {
+        run(&format!(
+            "produce p -k {key} --key-message {name} of-{name}"
+        ))?;
+    }
+    reports(b, &format!("p {key} --yes"), 2, &[])?;
+    // A table cannot tell the two messages apart, so its deadline passes.
+    let rows = reports(
+        b,
+        &format!("p {key} --key-message K --yes"),
+        7,
+        &["table has"],
+    )?;
+    ensure!(format!("{rows:?}").contains("overdue"), "{rows:?}");
+    let state = run("state dump p")?;
+    ensure!(state.contains("of-O") && !state.contains("of-K"), "{state}");
     Ok(())
 }
 

@@ -4,9 +4,10 @@ use ottla_protocol::schema_id::SchemaId;
 use serde_json::Value;
 
 use super::Search;
+use super::protobuf::{normalized, split_indexes};
 
-/// A longer key is not parsed as JSON.
-const JSON_BYTES_MAX: usize = 64 << 10;
+/// A longer key is not parsed.
+const PARSED_BYTES_MAX: usize = 64 << 10;
 const SHOWN_BYTES_MAX: usize = 200;
 
 impl Search {
@@ -32,9 +33,18 @@ impl Search {
         });
         if let Some(id) = unknown {
             return Some(format!(
-                "some keys have the schema {id}: give the key in that form with --key-schema, or \
-                 its exact bytes with --base64"
+                "some keys have the schema {id}: if the key can have it, give it in that form with \
+                 --key-schema; otherwise give its exact bytes with --base64"
             ));
+        }
+        let same_in = |format: &str| {
+            let shown = key[..key.len().min(SHOWN_BYTES_MAX)].escape_ascii();
+            format!("the key {shown} is the same in {format}: forget it too, with --base64")
+        };
+        if self.has_protobuf
+            && with_ids().any(|own| is_same_message(own, key, header) == Some(true))
+        {
+            return Some(same_in("Protobuf"));
         }
         let stored = meaning(key)?;
         let is_similar = |own: &Vec<u8>| {
@@ -43,10 +53,7 @@ impl Search {
                     || serde_json::from_slice::<Value>(own).is_ok_and(|own| own == stored)
                     || meaning(own).as_ref() == Some(&stored))
         };
-        self.keys.iter().any(is_similar).then(|| {
-            let shown = key[..key.len().min(SHOWN_BYTES_MAX)].escape_ascii();
-            format!("the key {shown} is the same in JSON: forget it too, with --base64")
-        })
+        self.keys.iter().any(is_similar).then(|| same_in("JSON"))
     }
 }
 
@@ -54,12 +61,22 @@ fn id_of(bytes: &[u8]) -> Option<SchemaId> {
     SchemaId::split(bytes).map(|(id, _)| id)
 }
 
+/// Returns `None` unless both keys are Protobuf with the same schema.
+fn is_same_message(own: &[u8], key: &[u8], header: Option<&[u8]>) -> Option<bool> {
+    let (own_id, own) = SchemaId::split(own).filter(|_| key.len() <= PARSED_BYTES_MAX)?;
+    let (_, stored) = SchemaId::split(header.unwrap_or(key)).filter(|it| it.0 == own_id)?;
+    let (own_indexes, own) = split_indexes(own)?;
+    let (indexes, rest) = split_indexes(stored)?;
+    let stored = header.map_or(rest, |_| key);
+    Some(indexes == own_indexes && normalized(stored, 0)? == normalized(own, 0)?)
+}
+
 /// Parses a key that is a JSON object or string, without a schema id and Connect's envelope.
 fn meaning(key: &[u8]) -> Option<Value> {
     let text = SchemaId::split(key)
         .map_or(key, |(_, rest)| rest)
         .trim_ascii();
-    if !matches!(text.last(), Some(b'}' | b'"')) || text.len() > JSON_BYTES_MAX {
+    if !matches!(text.last(), Some(b'}' | b'"')) || text.len() > PARSED_BYTES_MAX {
         return None;
     }
     let mut json: Value = serde_json::from_slice(text).ok()?;

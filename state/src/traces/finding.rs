@@ -191,6 +191,28 @@ mod tests {
     }
 
     #[test]
+    fn another_encoding_of_a_protobuf_key_is_a_doubt() {
+        let with_id = |rest: &[u8]| [b"\0\0\0\0\x01", rest].concat();
+        let search = Search {
+            keys: vec![with_id(b"\0\x08\x01\x12\x02us")],
+            bare_from: Some(1),
+            schema_ids: Some([1].into()),
+            has_protobuf: true,
+            ..Search::default()
+        };
+        for (stored, is_same) in [
+            (&b"\0\x12\x02us\x08\x01"[..], true),
+            (b"\x02\0\x08\x01\x12\x02us", true),
+            (b"\0\x08\x01\x12\x02us\x18\0", true),
+            (b"\0\x08\x02\x12\x02us", false),
+            (b"\x02\x02\x08\x01\x12\x02us", false),
+        ] {
+            let doubt = search.other_encoding(&with_id(stored), None);
+            assert_eq!(doubt.is_some(), is_same, "{stored:?}");
+        }
+    }
+
+    #[test]
     fn the_same_bytes_with_another_schema_are_another_key() {
         // Schema 2 has the fields of schema 1 in reverse order.
         let search = Search {

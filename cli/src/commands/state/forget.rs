@@ -1,11 +1,14 @@
 //! `ottla state forget`: the arguments, the output and the exit codes of [`ottla_admin::forget`].
 
+mod ambiguity;
+
 use clap::Args;
 use ottla_admin::forget::{Plan, Survey, UNSEEN};
 use ottla_client::producer::Producer;
 use ottla_protocol::schema_id::{Part, SchemaId};
 use ottla_registry::bodies::SchemaText;
 use ottla_registry::encoder::Encoder;
+use ottla_schema::Format;
 use ottla_state::time_text;
 use ottla_state::traces::{Scope, Search, Status, Trace};
 
@@ -18,6 +21,8 @@ use crate::output::{OutputFormat, notice, table};
 use crate::registry::Registry;
 use crate::registry::archived::Schemas;
 use crate::registry::encoding::KeySchemaArgs;
+
+const OVERDUE: &str = "overdue: the table lags, or another key has the same values in its columns";
 
 #[derive(Debug, Args)]
 pub(crate) struct ForgetArgs {
@@ -43,6 +48,7 @@ impl ForgetArgs {
     fn search(&self, client: &ClientArgs) -> Outcome<Search> {
         let typed = decoded(&self.key, self.base64)?;
         let encoders = self.schema.encoders(client, || Schemas::Registry)?;
+        let encoders = ambiguity::unambiguous(encoders, &typed)?;
         let mut keys = key_encodings(&encoders, &typed, Encoder::encode)?;
         keys.extend(with_guids(&keys, &self.topic, client)?);
         let bare_from = (!keys.is_empty()).then_some(keys.len());
@@ -61,6 +67,9 @@ impl ForgetArgs {
                 .then(|| encoders.iter().filter(fits).map(|it| it.id).collect()),
             keys,
             bare_from,
+            has_protobuf: encoders
+                .iter()
+                .any(|it| it.schema.format() == Format::Protobuf),
             scope: Scope::Disks,
             drops_unused: self.yes || self.check,
         })
@@ -105,7 +114,11 @@ pub(super) fn run(args: &ForgetArgs, client: &ClientArgs) -> Outcome {
         "status" => trace.status.name(),
         "values" => values(trace),
         "gone_by" => gone_ms(trace).map(time_text),
-        "waits_for" => if lacks_plan(trace) { "this command with --yes" } else { &trace.note },
+        "waits_for" => match trace {
+            _ if lacks_plan(trace) => "this command with --yes",
+            _ if plan.is_overdue(&survey, trace) => OVERDUE,
+            _ => &trace.note,
+        },
         "location" => trace.location,
     };
     if !table.is_empty() || !matches!(client.output, OutputFormat::Table) {

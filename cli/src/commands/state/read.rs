@@ -70,8 +70,7 @@ pub(super) fn key_encodings(
     json: &[u8],
     encode: fn(&Encoder, &[u8]) -> Result<Vec<u8>, String>,
 ) -> Outcome<Vec<Vec<u8>>> {
-    let mut forms = vec![json.to_vec()];
-    forms.extend(encoders.iter().flat_map(|one| one.without_defaults(json)));
+    let forms = key_forms(encoders, json);
     let first_that_fits = |one| forms.iter().find_map(|json| encode(one, json).ok());
     let keys = BTreeSet::from_iter(encoders.iter().filter_map(first_that_fits));
     match encoders
@@ -82,6 +81,13 @@ pub(super) fn key_encodings(
         Some(Err(why)) => Err(Fault::usage(why)),
         _ => Ok(keys.into_iter().collect()),
     }
+}
+
+/// Returns a key, and then its variants without fields that have their default.
+pub(super) fn key_forms(encoders: &[Encoder], json: &[u8]) -> Vec<Vec<u8>> {
+    let mut forms = vec![json.to_vec()];
+    forms.extend(encoders.iter().flat_map(|one| one.without_defaults(json)));
+    forms
 }
 
 pub(super) fn slices(keys: &[Vec<u8>]) -> Vec<&[u8]> {

@@ -59,6 +59,18 @@ impl KeySearch {
         })
     }
 
+    /// Whether a stored field differs from every form that has it. A form from before that field
+    /// was added would otherwise match the keys with all its values.
+    fn contradicts(&self, stored: &Leaves) -> bool {
+        stored
+            .iter()
+            .filter(|it| it.1.is_some())
+            .any(|(path, value)| {
+                let wanted = self.forms.iter().filter_map(|form| form.get(path));
+                wanted.map(|it| it == value).max() == Some(false)
+            })
+    }
+
     /// The result has the newest timestamp of the key's rows.
     pub fn read(&self, file: Bytes) -> Result<Finding, Error> {
         let mut finding = Finding::default();
@@ -77,7 +89,7 @@ impl KeySearch {
                     .filter_map(|it| compare(it, &stored))
                     .max();
                 let is_bytes = matches!(key, Field::Str(_) | Field::Bytes(_));
-                is_found |= result == Some(true);
+                is_found |= result == Some(true) && !self.contradicts(&stored);
                 is_comparable =
                     is_comparable.max(Some(result.is_some() && (is_bytes || self.is_decoded)));
             }

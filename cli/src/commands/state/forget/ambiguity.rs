@@ -1,0 +1,78 @@
+//! Makes sure that the JSON of a key means the same key in all versions of its schema. Otherwise
+//! its tombstones would erase another key.
+
+use std::collections::BTreeSet;
+
+use ottla_protocol::schema_id::SchemaId;
+use ottla_registry::encoder::Encoder;
+use serde_json::Value;
+
+use crate::commands::state::read::key_forms;
+use crate::fault::{Fault, Outcome};
+
+/// Refuses an ambiguous key. It also leaves out the versions that lack a field whose default has
+/// changed, so the search reports their keys as uncertain.
+pub(super) fn unambiguous(mut encoders: Vec<Encoder>, json: &[u8]) -> Outcome<Vec<Encoder>> {
+    let forms = key_forms(&encoders, json);
+    let messages = fitting_messages(&encoders, &forms);
+    if messages.len() > 1 {
+        let names = Vec::from_iter(messages).join(", ");
+        return Err(Fault::usage(format!(
+            "the key fits the messages {names}: choose one with --key-message"
+        )));
+    }
+    if let Some(field) = changed_default(&encoders, json) {
+        return Err(Fault::usage(format!(
+            "the default of the field {field:?} differs between the schema's versions: add the \
+             field to the key, or name one version"
+        )));
+    }
+    let is_ambiguous = |one: &&Encoder| {
+        let form = forms.iter().find(|form| one.encode(form).is_ok());
+        form.is_some_and(|form| form != json && changed_default(&encoders, form).is_some())
+    };
+    let ambiguous = BTreeSet::from_iter(encoders.iter().filter(is_ambiguous).map(|one| one.id));
+    encoders.retain(|one| !ambiguous.contains(&one.id));
+    Ok(encoders)
+}
+
+/// Only Protobuf accepts the name of a message.
+fn fitting_messages(encoders: &[Encoder], forms: &[Vec<u8>]) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    for Encoder { schema, .. } in encoders.iter().filter(|one| one.message.is_none()) {
+        names.extend(schema.record_names().into_iter().filter(|name| {
+            let mut texts = forms.iter().filter_map(|form| str::from_utf8(form).ok());
+            texts.any(|json| schema.encode(json, Some(name)).is_ok())
+        }));
+    }
+    names
+}
+
+/// Returns a field that `json` omits, and that two versions fill with different values.
+fn changed_default(encoders: &[Encoder], json: &[u8]) -> Option<String> {
+    let given: Value = serde_json::from_slice(json).ok()?;
+    let completed = |one: &Encoder| {
+        let key = one.encode(json).ok()?;
+        let text = one.schema.decode_with_defaults(SchemaId::split(&key)?.1);
+        serde_json::from_str::<Value>(&text.ok()?).ok()
+    };
+    let all = Vec::from_iter(encoders.iter().filter_map(completed));
+    all.iter()
+        .find_map(|one| all.iter().find_map(|other| difference(&given, one, other)))
+}
+
+fn difference(given: &Value, one: &Value, other: &Value) -> Option<String> {
+    // A Protobuf integer that is widened to 64 bits becomes a string.
+    let text = |value: &Value| {
+        value
+            .as_str()
+            .map_or_else(|| value.to_string(), str::to_owned)
+    };
+    one.as_object()?.iter().find_map(|(name, one)| {
+        let other = other.get(name)?;
+        match given.get(name) {
+            Some(given) => difference(given, one, other),
+            None => (text(one) != text(other)).then(|| name.clone()),
+        }
+    })
+}
