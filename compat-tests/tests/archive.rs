@@ -16,6 +16,7 @@ use ottla_compat_tests::workers;
 use ottla_testkit::broker::{Broker, Settings, ottla_binary};
 use ottla_testkit::process::{Output, run};
 use ottla_testkit::require;
+use ottla_testkit::tier::quick_or_long;
 use ottla_testkit::wait::{pace, until_true};
 use std::path::Path;
 use std::process::Command;
@@ -119,6 +120,8 @@ fn three(folder: &Path, place: impl Fn(Settings) -> Settings) -> Result<Cluster>
 #[test]
 fn a_faulty_bucket_and_a_killed_broker_lose_nothing_acknowledged() -> Result<()> {
     require!(S3_SERVER, CURL);
+    // Otherwise only a slow machine sends for long enough to get one.
+    let waits_for_base = quick_or_long(false, true);
     let s3 = S3::begin()?;
     let (folder, proxy) = (tempfile::tempdir()?, Proxy::start(s3.port)?);
     proxy.plan().always = Some(Mishap::Status(503));
@@ -136,7 +139,9 @@ fn a_faulty_bucket_and_a_killed_broker_lose_nothing_acknowledged() -> Result<()>
     );
     let sent = std::thread::scope(|scope| {
         let sender = scope.spawn(|| send(&producer, &stop));
-        let struck = strike(&mut cluster, &proxy).with_context(|| cluster.log_tails());
+        let struck = strike(&mut cluster, &proxy)
+            .and_then(|()| until_true("a base", || Ok(!waits_for_base || has_base(&s3)?)))
+            .with_context(|| cluster.log_tails());
         stop.store(true, Ordering::Relaxed);
         let sent = sender.join().expect("the sender does not panic");
         struck.and(sent)
@@ -212,18 +217,22 @@ fn strike(cluster: &mut Cluster, proxy: &Proxy) -> Result<()> {
     Ok(())
 }
 
+/// Whether the compacted topic has a new base, which is a copy of its compacted log. The first base
+/// raises the archive's format.
+fn has_base(s3: &S3) -> Result<bool> {
+    Ok(s3.get("/a/ottla-archive.json")?.contains(r#""format":2"#))
+}
+
 fn check_restore(s3: &S3, sent: i64) -> Result<()> {
     let url = bucket(s3.port);
-    // On a slow machine the test lasts until the compacted topic gets a new base, which is a copy
-    // of its compacted log. The first base raises the archive's format.
-    let has_base = s3.get("/a/ottla-archive.json")?.contains(r#""format":2"#);
+    let has_base = has_base(s3)?;
     let fresh = Broker::start_ours(|settings| settings.with("log.cleaner.enable", false))?;
     ottla(&format!(
         "backup restore {url} -b {} --all-records",
         fresh.bootstrap()
     ))?;
     for (topic, partition) in (0..3).flat_map(|index| [("short", index), ("eager", index)]) {
-        let records = client::read_all(fresh.bootstrap(), topic, partition)?;
+        let records = client::read_to_end(fresh.bootstrap(), topic, partition, &[])?;
         let is_due = |n: &i64| {
             let may_be_compacted = has_base && topic == "eager" && *n < sent - 2;
             !may_be_compacted || records.iter().any(|one| one.offset == *n)
