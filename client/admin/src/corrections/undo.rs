@@ -2,6 +2,7 @@
 //! `docs/contributing/adr/0042-an-undo-is-a-merge-and-a-conditional-append.md` has the design.
 
 mod choice;
+mod history;
 mod merge;
 mod newer;
 mod partial;

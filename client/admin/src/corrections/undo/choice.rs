@@ -5,6 +5,7 @@ use ottla_client::row;
 use ottla_client::value_codec::ValueCodec;
 use ottla_state::topic::{Entry, Pages, ResolvedCut};
 use ottla_state::{At, Brokers, Offsets};
+use serde::{Deserialize, Serialize};
 
 use crate::fields::DEPTH_MAX;
 use crate::filter::Filter;
@@ -12,11 +13,6 @@ use crate::version::Version;
 
 /// The header of every record that an undo writes. Its value is the start of the undo's period.
 pub(super) const UNDO_HEADER: &str = "ottla-undo";
-
-pub(super) fn is_correction(version: &Version) -> bool {
-    let mut headers = version.entry.record.headers.iter();
-    headers.any(|it| it.0 == UNDO_HEADER.as_bytes())
-}
 
 /// A write is undone if it meets all of these conditions. The default selects every write.
 #[derive(Clone, Debug, Default)]
@@ -45,7 +41,7 @@ impl std::str::FromStr for Header {
 }
 
 /// The names that lead to a field. It is written as `address.city`, or as a diff shows it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FieldPath(pub(super) Vec<String>);
 
 impl std::str::FromStr for FieldPath {

@@ -2,7 +2,7 @@
 //! identity: after a later write has reordered them, an earlier value could go to the wrong item.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crate::json::{Edited, Json, Object, is_same};
 
@@ -44,53 +44,6 @@ pub(super) fn merge<'a>(
         new
     };
     result.map(Cow::Borrowed)
-}
-
-/// Like [`merge`], for a change that another undo has made. It has put values back that the key had
-/// before, so each field gets the result that it had then. `history` has the key's values, each
-/// with its result, oldest first.
-pub(super) fn merge_correction<'a>(
-    three: [Json<'a>; 3],
-    history: &[[Json<'a>; 2]],
-    side: Side,
-    depth: usize,
-) -> Edited<'a> {
-    let [old, new, earlier] = three;
-    if is_same(old, new, depth) || is_same(new, earlier, depth) {
-        return merge(three, side, depth);
-    }
-    let parse = |json| Object::parse(json, depth);
-    let parse_both = |&[value, result]: &[Json<'a>; 2]| Some([parse(value)?, parse(result)?]);
-    let objects = three.map(parse);
-    if let [Some(old), Some(new), Some(earlier)] = &objects {
-        let history = Vec::from_iter(history.iter().filter_map(parse_both));
-        let edit = |name| {
-            let three = [old.get(name), new.get(name), earlier.get(name)];
-            let of_field = history
-                .iter()
-                .map(|both| both.each_ref().map(|it| it.get(name)));
-            (
-                name,
-                merge_correction(three, &Vec::from_iter(of_field), side, depth + 1),
-            )
-        };
-        let names = BTreeSet::from_iter(new.names().chain(old.names()).chain(earlier.names()));
-        return Some(new.edited(names.into_iter().map(edit).collect()));
-    }
-    // A deleted object comes back, perhaps with further changes undone.
-    if let [None, Some(_), _] = objects
-        && let Some(&[then, result]) = history.iter().rfind(|[value, _]| parse(*value).is_some())
-        && parse(result).is_some()
-    {
-        return merge_correction([then, new, result], history, side, depth);
-    }
-    match history
-        .iter()
-        .rfind(|[value, _]| is_same(*value, new, depth))
-    {
-        Some([_, result]) => result.map(Cow::Borrowed),
-        None => merge(three, side, depth),
-    }
 }
 
 /// Returns `new` as if it had not changed the field at `path`. The creation or the deletion of the

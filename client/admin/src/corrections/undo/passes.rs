@@ -2,6 +2,7 @@
 //! replays as many of the next keys as fit in memory.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::record::brief::quoted;
@@ -9,7 +10,8 @@ use ottla_client::value_codec::ValueCodec;
 use ottla_state::topic::{Entry, Pages, RecordPosition};
 use ottla_state::{Brokers, Offsets};
 
-use super::choice::{Choice, is_correction};
+use super::choice::Choice;
+use super::history::{self, Role, UNDONE_HEADER, Undone, Write};
 use super::merge::Side;
 use super::period::Records;
 use super::replay::{Correction, Replay, Skipped};
@@ -42,37 +44,42 @@ pub(super) struct Notes {
     pub(super) has_undecodable: bool,
     /// A later write has deleted the key, or retention has.
     pub(super) is_gone: bool,
+    undone: Undone,
 }
 
 #[derive(Default)]
-struct Slot<'a> {
-    replay: Replay<'a>,
+struct Slot {
+    replay: Replay,
     notes: Notes,
     /// Set for a key that is in several partitions.
     partitions: Vec<i32>,
-    /// The records of such a key, or of one whose replay lacks its history. They are replayed when
-    /// all are read.
+    /// An earlier undo has written the key since its first chosen write.
+    has_correction: bool,
+    /// The records of either kind of key. They are replayed when all are read.
     buffered: AppendOrder<Version>,
     buffered_bytes: usize,
 }
 
-impl Slot<'_> {
+impl Slot {
     fn size_bytes(&self) -> usize {
-        self.replay.size_bytes() + self.buffered_bytes + size_of_val(&self.notes.skipped[..])
+        self.replay.size_bytes()
+            + self.buffered_bytes
+            + size_of_val(&self.notes.skipped[..])
+            + self.notes.undone.size_bytes()
     }
 }
 
 /// The keys of one pass.
 #[derive(Default)]
-struct Slots<'a> {
-    by_key: BTreeMap<Vec<u8>, Box<Slot<'a>>>,
+struct Slots {
+    by_key: BTreeMap<Vec<u8>, Box<Slot>>,
     size_bytes: usize,
     /// The first key that is left to the next pass.
     end: Option<Vec<u8>>,
 }
 
-impl<'a> Slots<'a> {
-    fn get(&mut self, key: Option<&[u8]>) -> Option<&mut Slot<'a>> {
+impl Slots {
+    fn get(&mut self, key: Option<&[u8]>) -> Option<&mut Slot> {
         self.by_key.get_mut(key?).map(Box::as_mut)
     }
 
@@ -106,7 +113,7 @@ fn has(sets: &[Offsets], position: RecordPosition) -> bool {
     sets[position.partition as usize].contains(position.offset)
 }
 
-impl<'a> Passes<'a> {
+impl Passes<'_> {
     /// Plans the keys from `first` on.
     pub(super) fn pass(
         &self,
@@ -128,10 +135,7 @@ impl<'a> Passes<'a> {
             {
                 slots.by_key.entry(key.to_vec()).or_insert_with(|| {
                     slots.size_bytes += KEY_BYTES + key.len();
-                    Box::new(Slot {
-                        replay: Replay::new(&self.choice.fields),
-                        ..Slot::default()
-                    })
+                    Box::default()
                 });
                 // The records take most of the memory.
                 slots.shrink_to(memory_bytes / 3);
@@ -152,7 +156,7 @@ impl<'a> Passes<'a> {
                 }
             })?;
             self.read(brokers, codec, &mut slots, memory_bytes, false)?;
-            if slots.by_key.values().any(|slot| slot.replay.lacks_history) {
+            if slots.by_key.values().any(|slot| slot.has_correction) {
                 self.read(brokers, codec, &mut slots, memory_bytes, true)?;
             }
             self.read_append_times(brokers, &mut slots)?;
@@ -168,12 +172,12 @@ impl<'a> Passes<'a> {
         })
     }
 
-    /// A repeated read buffers the records of the keys whose replays lack their history.
+    /// A repeated read buffers the records of the keys that have a correction.
     fn read(
         &self,
         brokers: &mut dyn Brokers,
         codec: &mut dyn ValueCodec,
-        slots: &mut Slots<'a>,
+        slots: &mut Slots,
         memory_bytes: usize,
         is_repeated: bool,
     ) -> Outcome {
@@ -182,7 +186,7 @@ impl<'a> Passes<'a> {
         while let Some(page) = pages.next(brokers)? {
             page.each(|record| {
                 let slot = slots.get(record.key());
-                let Some(slot) = slot.filter(|it| !is_repeated || it.replay.lacks_history) else {
+                let Some(slot) = slot.filter(|it| !is_repeated || it.has_correction) else {
                     return Ok(());
                 };
                 let entry = Entry {
@@ -214,26 +218,39 @@ impl<'a> Passes<'a> {
         Ok(())
     }
 
-    fn replay(&self, slot: &mut Slot<'a>, version: Version) {
-        let position = version.position();
-        let notes = &mut slot.notes;
-        notes.has_undecodable |= version.is_undecodable;
-        if has(&self.records.initial, position) {
-            slot.replay.begin_with(version);
-            return;
+    fn write(&self, version: Version) -> Write {
+        let role = match version.position() {
+            position if has(&self.records.initial, position) => Role::Initial,
+            position if has(&self.chosen, position) => Role::Chosen,
+            _ => Role::Other,
+        };
+        Write {
+            version: Rc::new(version),
+            role,
         }
-        let is_deletion = version.json.is_none() && !is_correction(&version);
-        let skipped = slot.replay.add(version, has(&self.chosen, position));
-        notes.is_gone = is_deletion && skipped == Skipped::Nothing && notes.writes > 0;
-        if skipped != Skipped::Nothing {
+    }
+
+    fn replay(&self, slot: &mut Slot, version: Version) {
+        let write = self.write(version);
+        let fields = (write.role == Role::Chosen).then(|| Vec::from_iter(&self.choice.fields));
+        let skipped = write.add_to(&mut slot.replay, fields.as_deref());
+        self.note(&mut slot.notes, &write, skipped);
+        slot.has_correction |= slot.notes.writes > 0 && Undone::of(&write.version).is_some();
+    }
+
+    fn note(&self, notes: &mut Notes, Write { version, role }: &Write, skipped: Skipped) {
+        notes.has_undecodable |= version.is_undecodable;
+        notes.is_gone = version.json.is_none() && skipped == Skipped::Nothing && notes.writes > 0;
+        if *role == Role::Chosen && skipped != Skipped::Nothing {
             notes.writes += 1;
+            notes.undone.add(version.position());
             if self.records.latest.cut.may_have_open_transactions {
-                notes.skipped.push((position, skipped));
+                notes.skipped.push((version.position(), skipped));
             }
         }
     }
 
-    fn read_append_times(&self, brokers: &mut dyn Brokers, slots: &mut Slots<'a>) -> Outcome {
+    fn read_append_times(&self, brokers: &mut dyn Brokers, slots: &mut Slots) -> Outcome {
         let mut offsets = vec![Offsets::default(); self.chosen.len()];
         for slot in slots.by_key.values() {
             slot.buffered.add_offsets_to(&mut offsets);
@@ -256,16 +273,17 @@ impl<'a> Passes<'a> {
         Ok(())
     }
 
-    fn plan(&self, key: Vec<u8>, mut slot: Slot<'a>, codec: &mut dyn ValueCodec) -> KeyPlan {
-        if slot.replay.lacks_history || !slot.partitions.is_empty() {
-            slot.replay = Replay::with_history(&self.choice.fields);
+    fn plan(&self, key: Vec<u8>, mut slot: Slot, codec: &mut dyn ValueCodec) -> KeyPlan {
+        let fields = &self.choice.fields;
+        let writes = Vec::from_iter(slot.buffered.into_sorted().map(|it| self.write(it)));
+        if !writes.is_empty() {
             slot.notes = Notes {
                 has_undecided: slot.notes.has_undecided,
                 ..Notes::default()
             };
-        }
-        for version in std::mem::take(&mut slot.buffered).into_sorted() {
-            self.replay(&mut slot, version);
+            slot.replay = history::replay(&writes, fields, |write, skipped| {
+                self.note(&mut slot.notes, write, skipped)
+            });
         }
         let mut plan = KeyPlan {
             key,
@@ -289,7 +307,16 @@ impl<'a> Passes<'a> {
             plan.partitions.push(partition);
         }
         let topic = &latest.cut.topic;
-        plan.correction = slot.replay.finish(self.side, topic, codec);
+        plan.correction = slot.replay.finish(self.side, fields, topic, codec);
+        let undone = std::mem::take(&mut plan.notes.undone);
+        if let Some(Ok(record)) = &mut plan.correction.record {
+            record
+                .headers
+                .retain(|(name, _)| name != UNDONE_HEADER.as_bytes());
+            record
+                .headers
+                .push((UNDONE_HEADER.into(), Some(undone.into_json(fields))));
+        }
         let mut only_key = last.entry.clone();
         only_key.record.value = None;
         plan.decoded_key = codec.decoded(topic, &only_key).key.map(|json| json.text);

@@ -2,8 +2,7 @@
 //!
 //! A chosen write is skipped, and every other write is merged in as a change of fields. The replay
 //! runs twice side by side, once for each [`Side`] of a conflict. The two results differ exactly in
-//! the fields that are conflicts. The record of an earlier run agrees with one of the results, so a
-//! second run finds nothing to do.
+//! the fields that are conflicts.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -14,12 +13,12 @@ use ottla_client::row;
 use ottla_client::value_codec::ValueCodec;
 use ottla_protocol::schema_id::Part;
 
-use super::choice::{FieldPath, is_correction};
-use super::merge::{Side, merge, merge_correction, without_change};
-use crate::json::{Edited, Object, differences, is_same};
+use super::choice::FieldPath;
+use super::merge::{Side, merge, without_change};
+use crate::json::{Object, differences, is_same};
 use crate::version::Version;
 
-type Value = Option<Bytes>;
+pub(super) type Value = Option<Bytes>;
 
 /// What an undo does to one field, or to a whole value.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -63,27 +62,21 @@ pub(super) enum Skipped {
 }
 
 #[derive(Default)]
-pub(super) struct Replay<'a> {
-    /// The fields to undo, where none means all.
-    fields: &'a [FieldPath],
+pub(super) struct Replay {
     pub(super) last: Option<Rc<Version>>,
     /// The last record that is not undone. The result gets its schema and its headers.
     last_kept: Option<Rc<Version>>,
     /// The last record that carried no undone change.
     last_clean: Option<Rc<Version>>,
     /// The results for [`Side::Later`] and for [`Side::Earlier`].
-    later: Value,
+    pub(super) later: Value,
     earlier: Value,
     /// The value of the last chosen write, and `earlier` at that time.
     last_chosen: Option<[Value; 2]>,
-    /// Whether another write has deleted the key since the last chosen one.
-    is_deleted: bool,
+    /// The result for [`Side::Earlier`] if only the writes of other undos are left out.
+    earlier_of_others: Option<Value>,
     /// The results may have come from a decoded value.
     has_met_schema: bool,
-    /// Each value that was replaced, with `later` and `earlier` at its time.
-    history: Option<Vec<[Value; 3]>>,
-    /// The record of a different undo was met, so the replay must be repeated with a history.
-    pub(super) lacks_history: bool,
 }
 
 /// The result for one key.
@@ -102,143 +95,105 @@ fn merged([old, new, earlier]: [&Value; 3], side: Side) -> Value {
     }
 }
 
-fn owned(json: Edited<'_>) -> Value {
-    json.map(|json| json.into_owned().into())
+/// Returns `rest` with the `fields` of `result`.
+fn with_fields<'f>(
+    rest: &Value,
+    fields: impl IntoIterator<Item = &'f FieldPath>,
+    result: &Value,
+) -> Value {
+    fields
+        .into_iter()
+        .fold(rest.clone(), |value, FieldPath(path)| {
+            let json = without_change([result.as_deref(), value.as_deref()], path, 0);
+            json.map(|json| json.into_owned().into())
+        })
 }
 
-impl<'a> Replay<'a> {
-    /// Returns a replay whose size does not grow with the number of records.
-    pub(super) fn new(fields: &'a [FieldPath]) -> Replay<'a> {
+impl Replay {
+    /// Begins with the key's record at the start of the period.
+    pub(super) fn from(version: Rc<Version>) -> Replay {
         Replay {
-            fields,
+            has_met_schema: version.has_schema,
+            later: version.json.clone(),
+            earlier: version.json.clone(),
+            last_kept: Some(Rc::clone(&version)),
+            last_clean: Some(Rc::clone(&version)),
+            last: Some(version),
             ..Replay::default()
         }
     }
 
-    pub(super) fn with_history(fields: &'a [FieldPath]) -> Replay<'a> {
-        Replay {
-            history: Some(Vec::new()),
-            ..Replay::new(fields)
-        }
-    }
-
-    /// Begins again with the key's record at the start of the period.
-    pub(super) fn begin_with(&mut self, version: Version) {
-        self.last_chosen = None;
-        self.accept(version);
-    }
-
-    /// Makes a record the result.
-    fn accept(&mut self, version: Version) {
-        let version = Rc::new(version);
-        self.has_met_schema = version.has_schema;
-        self.later = version.json.clone();
-        self.earlier = version.json.clone();
-        self.last_kept = Some(Rc::clone(&version));
-        self.last_clean = Some(Rc::clone(&version));
-        self.last = Some(version);
-    }
-
-    pub(super) fn add(&mut self, version: Version, is_chosen: bool) -> Skipped {
+    /// Adds the next record. A chosen one comes with the fields to undo, where none means all.
+    pub(super) fn add(&mut self, version: Rc<Version>, chosen: Option<&[&FieldPath]>) -> Skipped {
         let old = self.last.as_ref().and_then(|last| last.json.clone());
-        if let Some(history) = &mut self.history {
-            history.push([&old, &self.later, &self.earlier].map(Value::clone));
+        self.add_change(&old, version, chosen)
+    }
+
+    /// Adds the record of an earlier undo, as far as it differs from the `result` of leaving out
+    /// the writes that it names.
+    pub(super) fn add_correction(&mut self, result: &Value, version: Rc<Version>) -> Skipped {
+        if is_same(result.as_deref(), version.json.as_deref(), 0) {
+            self.last = Some(version);
+            return Skipped::All;
         }
-        let new = match is_chosen {
-            true => self.narrowed(old.clone(), &version.json),
-            false => version.json.clone(),
-        };
-        let skipped = match self.fields {
-            [] if is_chosen => Skipped::All,
+        self.add_change(result, version, None)
+    }
+
+    fn add_change(
+        &mut self,
+        old: &Value,
+        version: Rc<Version>,
+        chosen: Option<&[&FieldPath]>,
+    ) -> Skipped {
+        let new = with_fields(
+            &version.json,
+            chosen.unwrap_or_default().iter().copied(),
+            old,
+        );
+        let skipped = match chosen {
+            Some([]) => Skipped::All,
             _ if new == version.json => Skipped::Nothing,
             _ if is_same(old.as_deref(), new.as_deref(), 0) => Skipped::All,
             _ => Skipped::Part,
         };
-        if skipped == Skipped::Nothing && self.last_chosen.is_some() && is_correction(&version) {
-            self.add_correction(&old, version);
-            return skipped;
-        }
         // A deletion that is not undone is final, because it may have erased personal data.
         if skipped == Skipped::Nothing && new.is_none() {
-            self.is_deleted = true;
-            self.accept(version);
+            *self = Replay::from(version);
             return skipped;
         }
-        let version = Rc::new(version);
         // A period that ends at the present includes the record of an earlier run.
-        if skipped != Skipped::Nothing && self.side_of(&version).is_some() {
+        let is_written = |result: &Value| {
+            let result = match chosen {
+                Some(fields @ [_, ..]) => with_fields(old, fields.iter().copied(), result),
+                _ => result.clone(),
+            };
+            is_same(result.as_deref(), version.json.as_deref(), 0)
+        };
+        if skipped != Skipped::Nothing
+            && let Some(earlier) = self.earlier_result()
+            && (is_written(&self.later) || earlier != self.later && is_written(&earlier))
+        {
             self.last = Some(version);
             return Skipped::All;
         }
         if skipped != Skipped::All {
+            self.has_met_schema |= version.has_schema;
             // Any write shows that its writer wants the key to exist, even if it changes nothing.
-            self.later = merged([&old, &new, &self.later], Side::Later).or_else(|| new.clone());
-            self.earlier = merged([&old, &new, &self.earlier], Side::Earlier);
-            self.keep(&version);
+            self.later = merged([old, &new, &self.later], Side::Later).or_else(|| new.clone());
+            self.earlier = merged([old, &new, &self.earlier], Side::Earlier);
+            self.last_kept = Some(Rc::clone(&version));
+            if self.earlier == version.json {
+                self.last_clean = Some(Rc::clone(&version));
+            }
         }
         if skipped != Skipped::Nothing {
             self.last_chosen = Some([version.json.clone(), self.earlier.clone()]);
-            self.is_deleted = false;
         }
         self.last = Some(version);
         skipped
     }
 
-    fn keep(&mut self, version: &Rc<Version>) {
-        self.has_met_schema |= version.has_schema;
-        self.last_kept = Some(Rc::clone(version));
-        if self.earlier == version.json {
-            self.last_clean = Some(Rc::clone(version));
-        }
-    }
-
-    /// Returns the side whose result this record has.
-    fn side_of(&self, version: &Version) -> Option<Side> {
-        let earlier = self.earlier_result()?;
-        let is_written = |result: &Value| is_same(result.as_deref(), version.json.as_deref(), 0);
-        if is_written(&earlier) {
-            return Some(Side::Earlier);
-        }
-        (earlier != self.later && is_written(&self.later)).then_some(Side::Later)
-    }
-
-    /// Adds the record of an earlier undo. That is no change of its own, and so causes no conflict.
-    fn add_correction(&mut self, old: &Value, version: Version) {
-        let side = self.side_of(&version);
-        match (side, &self.history) {
-            (Some(Side::Earlier), _) => return self.accept(version),
-            (Some(Side::Later), _) => self.later = version.json.clone(),
-            (None, None) => self.lacks_history = true,
-            (None, Some(history)) => {
-                let corrected = |result: &Value, column: usize, side| {
-                    let history = history
-                        .iter()
-                        .map(|it| [it[0].as_deref(), it[column].as_deref()]);
-                    let three = [old, &version.json, result].map(Option::as_deref);
-                    let json = merge_correction(three, &Vec::from_iter(history), side, 0);
-                    self.narrowed(owned(json), &version.json)
-                };
-                (self.later, self.earlier) = (
-                    corrected(&self.later, 1, Side::Later),
-                    corrected(&self.earlier, 2, Side::Earlier),
-                );
-                self.is_deleted = version.json.is_none() && self.later.is_none();
-                if self.is_deleted {
-                    return self.accept(version);
-                }
-            }
-        }
-        // After a chosen write, the record may have the schema and the headers of another such.
-        let follows_kept =
-            self.last.as_ref().map(Rc::as_ptr) == self.last_kept.as_ref().map(Rc::as_ptr);
-        let version = Rc::new(version);
-        if version.json.is_some() && (side.is_some() || follows_kept) {
-            self.keep(&version);
-        }
-        self.last = Some(version);
-    }
-
-    /// Returns an upper estimate of the size in memory, without the history.
+    /// Returns an upper estimate of the size in memory.
     pub(super) fn size_bytes(&self) -> usize {
         let versions = [&self.last, &self.last_kept, &self.last_clean]
             .into_iter()
@@ -255,47 +210,53 @@ impl<'a> Replay<'a> {
     fn earlier_result(&self) -> Option<Value> {
         // A writer with a stale copy can bring a faulty value back after it was corrected. That is
         // a conflict, so that the user hears of it.
-        let [faulty, then] = self.last_chosen.as_ref().filter(|_| !self.is_deleted)?;
+        let [faulty, then] = self.last_chosen.as_ref()?;
         let earlier = merged([faulty, &self.earlier, then], Side::Later);
-        Some(self.narrowed(earlier, &self.later))
+        Some(match &self.earlier_of_others {
+            Some(of_others) => merged([of_others, &earlier, &self.later], Side::Later),
+            None => earlier,
+        })
     }
 
-    /// Returns `result` with all fields that are not to be undone taken from `rest`.
-    fn narrowed(&self, result: Value, rest: &Value) -> Value {
-        if self.fields.is_empty() {
-            return result;
-        }
-        self.fields
-            .iter()
-            .fold(rest.clone(), |value, FieldPath(path)| {
-                owned(without_change(
-                    [result.as_deref(), value.as_deref()],
-                    path,
-                    0,
-                ))
-            })
+    /// `others` is a replay that leaves out only the writes of other undos.
+    pub(super) fn ignore_conflicts_of(&mut self, others: &Replay) {
+        self.earlier_of_others = others.earlier_result();
     }
 
-    pub(super) fn finish(&self, side: Side, topic: &str, codec: &mut dyn ValueCodec) -> Correction {
+    pub(super) fn finish(
+        &self,
+        side: Side,
+        fields: &[FieldPath],
+        topic: &str,
+        codec: &mut dyn ValueCodec,
+    ) -> Correction {
         let (Some(last), Some(earlier)) = (&self.last, self.earlier_result()) else {
             return Correction::default();
         };
+        // A conflict over an object must not change those of its fields that are not named.
+        let [later, earlier] = [&self.later, &earlier].map(|result| match fields {
+            [] => result.clone(),
+            _ => with_fields(&last.json, fields, result),
+        });
         let (target, of_conflicts) = match side {
-            Side::Later => (&self.later, Action::Conflict),
+            Side::Later => (&later, Action::Conflict),
             Side::Earlier => (&earlier, Action::Overwrite),
         };
         let mut changes = Vec::new();
-        list(Action::Undo, [&last.json, &self.later], &mut changes);
+        list(Action::Undo, [&last.json, &later], &mut changes);
         let mut is_changed = match side {
             Side::Later => !changes.is_empty(),
             Side::Earlier => !is_same(last.json.as_deref(), earlier.as_deref(), 0),
         };
-        list(of_conflicts, [&self.later, &earlier], &mut changes);
+        list(of_conflicts, [&later, &earlier], &mut changes);
         changes.retain(|change| is_changed || change.action == Action::Conflict);
         let kept = self.last_kept.as_ref();
         if !is_changed
             && target.is_some()
             && let Some(kept) = kept.filter(|it| it.has_schema != last.has_schema)
+            && !self
+                .record(last, target, topic, codec)
+                .is_ok_and(|it| it.value.as_deref() == last.entry.record.value.as_deref())
         {
             // The write kept all fields, but wrote plain JSON into a topic with a schema.
             let values = [last, kept].map(|it| &it.entry.record.value);

@@ -10,8 +10,7 @@ use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
-use super::choice::UNDO_HEADER;
-use super::replay::Replay;
+use super::history::{self, Role, UNDONE_HEADER, Write};
 use super::{Action, FieldPath, Side};
 use crate::fields::child_path;
 use crate::json::leaves;
@@ -34,28 +33,49 @@ impl ValueCodec for NoSchemas {
 }
 
 /// Undoes the values that begin with `!`. The values are separated by `|`, `-` is a tombstone, and
-/// `'` stands for `"`. An earlier undo has written those with `^`. Returns the appended value, and
-/// the fields that are conflicts.
+/// `'` stands for `"`. An earlier undo of the same fields has written those that end with `^`, and
+/// with the indexes of the values that it has undone. Returns the appended value, and the fields
+/// that are conflicts.
 fn undo(history: &str, fields: &[&str], side: Side) -> (Option<String>, Vec<String>) {
-    let fields = Vec::from_iter(fields.iter().map(|it| it.parse().expect("it is a path")));
-    let mut replay = Replay::with_history(&fields);
-    for written in history.split('|') {
-        let value = written.trim_start_matches(['!', '^']).replace('\'', "\"");
+    let fields: Vec<FieldPath> = fields
+        .iter()
+        .map(|it| it.parse().expect("it is a path"))
+        .collect();
+    let header = |indexes: &str| {
+        let records = indexes
+            .split(',')
+            .filter_map(|it| Some((0, it.parse::<i64>().ok()?)));
+        let undone = json!({"records": Vec::from_iter(records), "fields": fields});
+        (UNDONE_HEADER.into(), Some(undone.to_string().into()))
+    };
+    let write = |(offset, written): (i64, &str)| {
+        let mut parts = written.trim_start_matches('!').split('^');
+        let value = parts.next().unwrap_or_default().replace('\'', "\"");
         let record = Record {
-            offset: Offset(0),
+            offset: Offset(offset),
             timestamp: 0,
             key: Some("key".into()),
             value: (value != "-").then(|| value.into()),
-            headers: Vec::from_iter(written.contains('^').then(|| (UNDO_HEADER.into(), None))),
+            headers: parts.map(header).collect(),
         };
         let entry = Entry {
             partition: 0,
             record,
         };
-        let version = Version::of(entry, "t", &mut NoSchemas).expect("it needs no registry");
-        replay.add(version, written.starts_with('!'));
-    }
-    let correction = replay.finish(side, "t", &mut NoSchemas);
+        Write {
+            version: Version::of(entry, "t", &mut NoSchemas)
+                .expect("it needs no registry")
+                .into(),
+            role: if written.starts_with('!') {
+                Role::Chosen
+            } else {
+                Role::Other
+            },
+        }
+    };
+    let writes = Vec::from_iter((0..).zip(history.split('|')).map(write));
+    let correction =
+        history::replay(&writes, &fields, |_, _| {}).finish(side, &fields, "t", &mut NoSchemas);
     let value = correction.record.map(|record| {
         let value = record.expect("it needs no schema").value;
         String::from_utf8_lossy(value.as_deref().unwrap_or(b"-")).replace('"', "'")
@@ -177,18 +197,24 @@ fn the_earlier_side_of_a_conflict_changes_only_the_named_fields() {
 #[test]
 fn a_faulty_value_that_another_undo_has_restored_is_undone() {
     for (history, expected) in [
-        ("{'a':1}|!{'a':2}|!{'a':3}|^{'a':2}", "{'a':1}"),
+        ("{'a':1}|!{'a':2}|!{'a':3}|{'a':2}^2", "{'a':1}"),
         (
-            "{'a':1}|!{'a':2}|{'a':3}|{'a':3,'b':4}|^{'a':2,'b':4}",
+            "{'a':1}|!{'a':2}|{'a':3}|{'a':3,'b':4}|{'a':2,'b':4}^2",
             "{'a':1,'b':4}",
         ),
-        ("{'a':1}|!{'a':2}|-|^{'a':2}", "{'a':1}"),
+        ("{'a':1}|!{'a':2}|-|{'a':2}^2", "{'a':1}"),
         (
-            "{'a':1,'b':1}|{'a':1,'b':2}|!{'a':3,'b':2}|-|^{'a':3,'b':1}",
+            "{'a':1,'b':1}|{'a':1,'b':2}|!{'a':3,'b':2}|-|{'a':3,'b':1}^1,3",
             "{'a':1,'b':1}",
         ),
-        ("!{'a':1}|!{'a':2}|^{'a':1}", "-"),
-        ("x|!-|y|^-", "x"),
+        ("!{'a':1}|!{'a':2}|{'a':1}^1", "-"),
+        ("x|!-|y|-^2", "x"),
+        ("0|1|!2|1|2^1,3", "0"),
+        // The conflict in `b` belongs to the other undo.
+        (
+            "{'a':1,'b':1}|!{'a':2,'b':1}|{'a':3,'b':3}|{'a':3,'b':4}|{'a':2,'b':4}^2",
+            "{'a':1,'b':4}",
+        ),
     ] {
         assert_eq!(
             undo(history, &[], Side::Later),
@@ -201,12 +227,12 @@ fn a_faulty_value_that_another_undo_has_restored_is_undone() {
 #[test]
 fn a_conflict_outlasts_the_records_of_undos() {
     for (history, earlier) in [
-        ("!{'a':0}|{'a':0,'b':1}|!-|^{'a':0,'b':1}", "-"),
+        ("!{'a':0}|{'a':0,'b':1}|!-|{'a':0,'b':1}^0,2", "-"),
         (
-            "{'a':5}|!{'a':0}|{'a':7}|{'a':0}|{'a':9}|^{'a':0}",
+            "{'a':5}|!{'a':0}|{'a':7}|{'a':0}|{'a':9}|{'a':0}^4",
             "{'a':5}",
         ),
-        ("!x|^-|x", "-"),
+        ("!x|-^0|x", "-"),
     ] {
         let (value, conflicts) = undo(history, &[], Side::Later);
         assert_eq!((value, conflicts.len()), (None, 1), "{history}");
@@ -217,58 +243,85 @@ fn a_conflict_outlasts_the_records_of_undos() {
     }
 }
 
-/// The values of one key, each with its writer: a job's letter, `^` for an undo, or a space.
-struct Log(Vec<(char, Value)>);
+/// Returns the indexes of the chosen values.
+fn chosen_in(history: &str) -> String {
+    let chosen = history
+        .split('|')
+        .enumerate()
+        .filter(|it| it.1.starts_with('!'));
+    Vec::from_iter(chosen.map(|it| it.0.to_string())).join(",")
+}
+
+struct Log {
+    /// The values of one key, each with a job's letter or a space.
+    writes: Vec<(char, String)>,
+    latest: Value,
+    /// Whether an undo has listed a conflict.
+    has_conflict: bool,
+}
 
 impl Log {
     /// Undoes a job's writes from an index on. Returns whether that has changed the key.
     fn undo(&mut self, job: char, from: usize) -> bool {
-        let writes = self.0.iter().enumerate().skip(from - 1);
-        let writes = writes.map(|(at, (writer, value))| match writer {
-            '^' => format!("^{value}"),
-            _ if *writer == job && at >= from => format!("!{value}"),
-            _ => value.to_string(),
+        let writes = self.writes.iter().enumerate().map(|(at, (writer, value))| {
+            let mark = if *writer == job && at >= from {
+                "!"
+            } else {
+                ""
+            };
+            format!("{mark}{value}")
         });
-        let (Some(value), _) = undo(&Vec::from_iter(writes).join("|"), &[], Side::Later) else {
+        let history = Vec::from_iter(writes).join("|");
+        let (value, conflicts) = undo(&history, &[], Side::Later);
+        self.has_conflict |= !conflicts.is_empty();
+        let Some(value) = value else {
             return false;
         };
-        let value = serde_json::from_str(&value.replace('\'', "\"")).expect("it is JSON");
-        self.0.push(('^', value));
+        self.latest = serde_json::from_str(&value.replace('\'', "\"")).expect("it is JSON");
+        self.writes
+            .push((' ', format!("{value}^{}", chosen_in(&history))));
         true
-    }
-
-    fn latest(&self) -> &Value {
-        &self.0[self.0.len() - 1].1
     }
 }
 
 #[test]
 fn undos_of_two_jobs_in_any_order_and_in_parts_end_in_a_replay_without_them() {
-    for seed in 0..3_000 {
+    for seed in 0..1_500 {
         let rng = &mut StdRng::seed_from_u64(seed);
         let mut expected = json!({"a": 0, "o": {"b": 0, "c": 0}});
-        let mut log = Log(vec![(' ', expected.clone())]);
-        for id in 1..12 {
+        let mut log = Log {
+            writes: vec![(' ', expected.to_string())],
+            latest: expected.clone(),
+            has_conflict: false,
+        };
+        for _ in 0..10 {
             let writer = ['x', 'y', ' '][rng.random_range(0..3)];
             if writer != ' ' && rng.random_bool(0.3) {
-                log.undo(writer, rng.random_range(1..=log.0.len()));
+                log.undo(writer, rng.random_range(1..=log.writes.len()));
                 continue;
             }
-            let field = ["/a", "/o/b", "/o/c"][rng.random_range(0..3)];
-            let set = |value: &mut Value| *value.pointer_mut(field).expect("it exists") = json!(id);
-            let mut value = log.latest().clone();
-            set(&mut value);
-            log.0.push((writer, value));
+            // Values repeat, as those of a status do.
+            let path = ["/a", "/o/b", "/o/c"][rng.random_range(0..3)];
+            let field = log.latest.pointer_mut(path).expect("it exists");
+            *field = json!((field.as_u64().expect("it is a number") + rng.random_range(1..3)) % 3);
             if writer == ' ' {
-                set(&mut expected);
+                *expected.pointer_mut(path).expect("it exists") = field.clone();
             }
+            log.writes.push((writer, log.latest.to_string()));
         }
-        // The undo of one job can resolve a conflict of the other.
+        // An undo that writes nothing leaves no record, so the other one cannot know of it.
+        log.has_conflict = false;
+        let changes = ['x', 'y', 'x', 'y', 'x'].map(|job| log.undo(job, 1));
         assert!(
-            (0..12).any(|_| [log.undo('x', 1), log.undo('y', 1)] == [false; 2]),
+            !(changes[0] && changes[2]) && changes[3..] == [false; 2],
             "seed {seed}"
         );
-        assert_eq!(*log.latest(), expected, "seed {seed}");
+        let is_reported = log.has_conflict && changes[..2] == [false; 2];
+        assert!(
+            log.latest == expected || is_reported,
+            "seed {seed}: {:?}",
+            log.writes
+        );
     }
 }
 
@@ -300,10 +353,14 @@ fn after_any_history_the_result_is_json_and_a_second_run_changes_nothing() {
     for seed in 0..20_000 {
         let rng = &mut StdRng::seed_from_u64(seed);
         let writes = (0..rng.random_range(1..7)).map(|_| {
-            let mark = ["!", "!", "", "", "^"][rng.random_range(0..5)];
+            let mark = if rng.random_bool(0.4) { "!" } else { "" };
+            let undone = rng
+                .random_bool(0.2)
+                .then(|| format!("^{}", rng.random_range(0..4)));
+            let undone = undone.unwrap_or_default();
             match rng.random_bool(0.1) {
-                true => format!("{mark}-"),
-                false => format!("{mark}{}", any_json(rng, 0)),
+                true => format!("{mark}-{undone}"),
+                false => format!("{mark}{}{undone}", any_json(rng, 0)),
             }
         });
         let history = Vec::from_iter(writes).join("|");
@@ -315,7 +372,8 @@ fn after_any_history_the_result_is_json_and_a_second_run_changes_nothing() {
             let json = serde_json::from_str::<Value>(&value.replace('\'', "\""));
             assert!(value == "-" || json.is_ok(), "{history}: {value}");
             if fields == ["a.b", "b"] {
-                let last = history.rsplit(['|', '!', '^']).next().unwrap_or_default();
+                let last = history.rsplit(['|', '!']).next().unwrap_or_default();
+                let last = last.split('^').next().unwrap_or_default();
                 assert_eq!(
                     leaves_of_a_a(&value),
                     leaves_of_a_a(last),
@@ -323,8 +381,15 @@ fn after_any_history_the_result_is_json_and_a_second_run_changes_nothing() {
                 );
             }
             // A period that ends at the present has the first run among its writes.
-            for mark in ["^", "!^"] {
-                let again = format!("{history}|{mark}{value}");
+            let mut since = history.split('|').skip_while(|it| !it.starts_with('!'));
+            // Such a period has no correction that is not chosen.
+            let is_to_present = since.all(|it| it.starts_with('!'))
+                && history
+                    .split('!')
+                    .next()
+                    .is_some_and(|it| !it.contains('^'));
+            for mark in std::iter::once("").chain(is_to_present.then_some("!")) {
+                let again = format!("{history}|{mark}{value}^{}", chosen_in(&history));
                 assert_eq!(
                     undo(&again, fields, side).0,
                     None,

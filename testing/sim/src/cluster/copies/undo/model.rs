@@ -105,7 +105,7 @@ fn check_key(
                 // The writer read the key before the undo was committed, and wrote it afterwards.
                 is_stale |= before != actual;
             }
-            // The record of an undo has one header more, or only its own.
+            // The record of an undo has two headers more, or only its own.
             _ if !is_stale && actual != expected => {
                 return Err(format!("the undo wrote {actual} instead of {expected}"));
             }

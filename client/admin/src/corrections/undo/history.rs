@@ -1,0 +1,195 @@
+//! Replays a key that earlier undos have corrected.
+//!
+//! Each correction names the writes that it has undone, and the replay leaves those out too. Of the
+//! correction itself, only the change that they do not explain is left: that of writes before the
+//! period, and of overwritten conflicts.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+
+use ottla_state::topic::RecordPosition;
+use serde::{Deserialize, Serialize};
+
+use super::choice::FieldPath;
+use super::replay::{Replay, Skipped, Value};
+use crate::fields::DEPTH_MAX;
+use crate::version::Version;
+
+pub(super) const UNDONE_HEADER: &str = "ottla-undone";
+const NAMED_RECORDS_MAX: usize = 1_000;
+const NAMED_FIELDS_MAX: usize = 100;
+/// Each correction costs a replay, so older ones count as ordinary writes.
+const CORRECTIONS_MAX: usize = 32;
+
+/// The value of [`UNDONE_HEADER`].
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Undone {
+    records: VecDeque<(i32, i64)>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    fields: Vec<FieldPath>,
+}
+
+impl Undone {
+    pub(super) fn of(version: &Version) -> Option<Undone> {
+        let mut headers = version.entry.record.headers.iter();
+        let (_, json) = headers.find(|it| it.0 == UNDONE_HEADER.as_bytes())?;
+        let undone: Undone = serde_json::from_slice(json.as_ref()?).ok()?;
+        // In a copy of the topic, the record may have a lower offset.
+        let own = version.position();
+        let is_before = |it: RecordPosition| it.partition != own.partition || it < own;
+        let is_valid = undone.positions().all(is_before)
+            && undone.records.len() <= NAMED_RECORDS_MAX
+            && undone.fields.len() <= NAMED_FIELDS_MAX
+            && undone
+                .fields
+                .iter()
+                .all(|it| (1..=DEPTH_MAX).contains(&it.0.len()));
+        is_valid.then_some(undone)
+    }
+
+    pub(super) fn add(&mut self, position: RecordPosition) {
+        if self.records.len() == NAMED_RECORDS_MAX {
+            self.records.pop_front();
+        }
+        self.records
+            .push_back((position.partition, position.offset));
+    }
+
+    fn positions(&self) -> impl Iterator<Item = RecordPosition> {
+        self.records
+            .iter()
+            .map(|&(partition, offset)| RecordPosition { partition, offset })
+    }
+
+    pub(super) fn size_bytes(&self) -> usize {
+        self.records.capacity() * size_of::<(i32, i64)>()
+    }
+
+    pub(super) fn into_json(mut self, fields: &[FieldPath]) -> Vec<u8> {
+        self.fields = fields.to_vec();
+        serde_json::to_vec(&self).unwrap_or_default()
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    /// The key entered the period with this record.
+    Initial,
+    Chosen,
+    Other,
+}
+
+pub(super) struct Write {
+    pub(super) version: Rc<Version>,
+    pub(super) role: Role,
+}
+
+/// For each write that is left out, the fields of that, where none means all.
+type Skips<'a> = BTreeMap<RecordPosition, Vec<&'a FieldPath>>;
+
+struct History<'a> {
+    writes: &'a [Write],
+    /// By the index of its write, what each correction has undone, and the result of that.
+    corrections: BTreeMap<usize, (Undone, Value)>,
+}
+
+/// Replays all records of a key, and tells `visit` how much of each is left out.
+pub(super) fn replay(
+    writes: &[Write],
+    fields: &[FieldPath],
+    visit: impl FnMut(&Write, Skipped),
+) -> Replay {
+    let history = History::of(writes);
+    let chosen = writes.iter().filter(|it| it.role == Role::Chosen);
+    let chosen = Skips::from_iter(chosen.map(|it| (it.version.position(), Vec::from_iter(fields))));
+    let mut skips = history.with_undone(chosen.clone());
+    let mut replay = history.run(writes.len(), &skips, visit);
+    skips.retain(|position, named| {
+        let Some(own) = chosen.get(position) else {
+            return true;
+        };
+        named.retain(|it| !own.contains(it));
+        !named.is_empty()
+    });
+    if !skips.is_empty() {
+        replay.ignore_conflicts_of(&history.run(writes.len(), &skips, |_, _| {}));
+    }
+    replay
+}
+
+fn add_skips<'a>(skips: &mut Skips<'a>, undone: &'a Undone) {
+    for position in undone.positions() {
+        skips
+            .entry(position)
+            .and_modify(|named| match named.is_empty() || undone.fields.is_empty() {
+                true => named.clear(),
+                false => named.extend(&undone.fields),
+            })
+            .or_insert_with(|| Vec::from_iter(&undone.fields));
+    }
+}
+
+impl<'a> History<'a> {
+    fn of(writes: &'a [Write]) -> History<'a> {
+        let all = writes.iter().enumerate();
+        let mut named =
+            Vec::from_iter(all.filter_map(|(at, it)| Some((at, Undone::of(&it.version)?))));
+        // An application may copy the headers of the record that it has read.
+        named.dedup_by(|later, first| {
+            later.1 == first.1 && writes[later.0].version.json != writes[first.0].version.json
+        });
+        let mut history = History {
+            writes,
+            corrections: BTreeMap::new(),
+        };
+        for (at, undone) in named.split_off(named.len().saturating_sub(CORRECTIONS_MAX)) {
+            let mut skips = Skips::new();
+            add_skips(&mut skips, &undone);
+            let result = history
+                .run(at, &history.with_undone(skips), |_, _| {})
+                .later;
+            history.corrections.insert(at, (undone, result));
+        }
+        history
+    }
+
+    /// Adds the writes that the corrections name. A correction that is undone itself names none.
+    fn with_undone<'s>(&'s self, mut skips: Skips<'s>) -> Skips<'s> {
+        for (at, (undone, _)) in self.corrections.iter().rev() {
+            if !skips.contains_key(&self.writes[*at].version.position()) {
+                add_skips(&mut skips, undone);
+            }
+        }
+        skips
+    }
+
+    fn run(&self, end: usize, skips: &Skips<'_>, mut visit: impl FnMut(&Write, Skipped)) -> Replay {
+        let mut replay = Replay::default();
+        for (at, write) in self.writes[..end].iter().enumerate() {
+            let fields = skips.get(&write.version.position());
+            let skipped = match self.corrections.get(&at) {
+                Some((_, result)) if fields.is_none() && write.role != Role::Initial => {
+                    replay.add_correction(result, Rc::clone(&write.version))
+                }
+                _ => write.add_to(&mut replay, fields.map(Vec::as_slice)),
+            };
+            visit(write, skipped);
+        }
+        replay
+    }
+}
+
+impl Write {
+    pub(super) fn add_to(
+        &self,
+        replay: &mut Replay,
+        skipped_fields: Option<&[&FieldPath]>,
+    ) -> Skipped {
+        let version = Rc::clone(&self.version);
+        if self.role == Role::Initial {
+            *replay = Replay::from(version);
+            return Skipped::Nothing;
+        }
+        replay.add(version, skipped_fields)
+    }
+}
