@@ -419,6 +419,24 @@ fn a_key_that_means_several_keys_erases_none_of_the_others() -> Result<()> {
     ensure!(format!("{rows:?}").contains("overdue"), "{rows:?}");
     let state = run("state dump p")?;
     ensure!(state.contains("of-O") && !state.contains("of-K"), "{state}");
+
+    let text = r#"syntax = "proto3"; message K { map<int32, int32> m = 1; repeated int32 r = 2; }"#;
+    register("m-key", "key.proto", text)?;
+    register("n-key", "key.avsc", r#"{"type": "map", "values": "int"}"#)?;
+    for (subject, key) in [
+        ("m", r#"{"m":{"1":1,"2":2}}"#),
+        ("m", r#"{"r":[1,2]}"#),
+        ("n", r#"{"a":1,"b":2}"#),
+    ] {
+        let output = try_ottla(&format!(
+            "state forget p {key} --key-schema {subject}-key --check -b {b}"
+        ))?;
+        ensure!(
+            !output.status.success() && output.all().contains("several encodings"),
+            "{}",
+            output.all()
+        );
+    }
     Ok(())
 }
 

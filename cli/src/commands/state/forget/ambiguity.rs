@@ -1,11 +1,12 @@
 //! Makes sure that the JSON of a key means the same key in all versions of its schema. Otherwise
-//! its tombstones would erase another key.
+//! its tombstones would erase another key, or miss this one.
 
 use std::collections::BTreeSet;
 
 use ottla_protocol::schema_id::SchemaId;
 use ottla_registry::encoder::Encoder;
-use serde_json::Value;
+use ottla_schema::Format;
+use serde_json::{Value, json};
 
 use crate::commands::state::read::key_forms;
 use crate::fault::{Fault, Outcome};
@@ -27,6 +28,13 @@ pub(super) fn unambiguous(mut encoders: Vec<Encoder>, json: &[u8]) -> Outcome<Ve
              field to the key, or name one version"
         )));
     }
+    if let Ok(key) = serde_json::from_slice(json)
+        && encoders.iter().any(|one| has_collection(one, &key, ""))
+    {
+        return Err(Fault::usage(
+            "a key with an array or a map has several encodings: give its exact bytes with --base64",
+        ));
+    }
     let is_ambiguous = |one: &&Encoder| {
         let form = forms.iter().find(|form| one.encode(form).is_ok());
         form.is_some_and(|form| form != json && changed_default(&encoders, form).is_some())
@@ -34,6 +42,28 @@ pub(super) fn unambiguous(mut encoders: Vec<Encoder>, json: &[u8]) -> Outcome<Ve
     let ambiguous = BTreeSet::from_iter(encoders.iter().filter(is_ambiguous).map(|one| one.id));
     encoders.retain(|one| !ambiguous.contains(&one.id));
     Ok(encoders)
+}
+
+/// Whether the part of a binary key at `pointer` has an array or a map with items.
+fn has_collection(encoder: &Encoder, key: &Value, pointer: &str) -> bool {
+    // Only a map accepts a member under another name. Its names are texts, numbers or booleans.
+    let accepts = |name: &str, member: &Value| {
+        let mut renamed = key.clone();
+        if let Some(object) = renamed.pointer_mut(pointer) {
+            *object = json!({name: member});
+        }
+        encoder.encode(renamed.to_string().as_bytes()).is_ok()
+    };
+    match key.pointer(pointer) {
+        _ if encoder.schema.format() == Format::Json => false,
+        Some(Value::Array(items)) => !items.is_empty(),
+        Some(Value::Object(members)) => members.iter().any(|(name, member)| {
+            accepts("0", member)
+                || accepts("true", member)
+                || has_collection(encoder, key, &format!("{pointer}/{name}"))
+        }),
+        _ => false,
+    }
 }
 
 /// Only Protobuf accepts the name of a message.
