@@ -73,6 +73,8 @@ pub(super) struct Replay {
     earlier: Value,
     /// The value of the last chosen write, and `earlier` at that time.
     last_chosen: Option<[Value; 2]>,
+    /// The value that the last correction has replaced, and `later` at that time.
+    last_corrected: Option<[Value; 2]>,
     /// The result for [`Side::Earlier`] if only the writes of other undos are left out.
     earlier_of_others: Option<Value>,
     /// The results may have come from a decoded value.
@@ -133,6 +135,10 @@ impl Replay {
     /// the writes that it names.
     pub(super) fn add_correction(&mut self, result: &Value, version: Rc<Version>) -> Skipped {
         if is_same(result.as_deref(), version.json.as_deref(), 0) {
+            // A key in several partitions has the same correction in each.
+            if let Some(last) = self.last.as_ref().filter(|it| it.json != version.json) {
+                self.last_corrected = Some([last.json.clone(), self.later.clone()]);
+            }
             self.last = Some(version);
             return Skipped::All;
         }
@@ -211,7 +217,11 @@ impl Replay {
         // A writer with a stale copy can bring a faulty value back after it was corrected. That is
         // a conflict, so that the user hears of it.
         let [faulty, then] = self.last_chosen.as_ref()?;
-        let earlier = merged([faulty, &self.earlier, then], Side::Later);
+        let mut earlier = merged([faulty, &self.earlier, then], Side::Later);
+        if let Some([faulty, then]) = &self.last_corrected {
+            let corrected = merged([faulty, &self.later, then], Side::Later);
+            earlier = merged([&self.later, &earlier, &corrected], Side::Later);
+        }
         Some(match &self.earlier_of_others {
             Some(of_others) => merged([of_others, &earlier, &self.later], Side::Later),
             None => earlier,

@@ -233,6 +233,7 @@ fn a_conflict_outlasts_the_records_of_undos() {
             "{'a':5}",
         ),
         ("!x|-^0|x", "-"),
+        ("1|!2|!3|2^2|1^1,2|2", "1"),
     ] {
         let (value, conflicts) = undo(history, &[], Side::Later);
         assert_eq!((value, conflicts.len()), (None, 1), "{history}");
