@@ -184,6 +184,7 @@ pub(crate) const ROUTES: &[Route] = &[
     route("GET", "/state/{topic}/keys/{key}/blame", || get(state::blame::blame))
         .help("For each field of one key's value, the record that last changed it.")
         .query::<state::blame::Asked>("")
+        .answers(ANSWERS_AT_A_CUT)
         .result::<state::blame::Blame>(r#"{"at":"...","fields":[{..."value":"paid"...}"#),
     route("GET", "/state/{topic}/diff", || get(state::diff))
         .help("The keys that were `added`, `changed` or `removed` between two cuts, with values.")
