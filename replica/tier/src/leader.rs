@@ -301,6 +301,16 @@ impl<'a> Leader<'a> {
         })
     }
 
+    /// Commits the next version of the index without a change. Its success proves that this broker
+    /// has been the only writer until now.
+    async fn commit_same_index(&mut self, garbage: Vec<Garbage>) -> Result<(), TierError> {
+        let index = TierIndex {
+            version: self.state.index.version + 1,
+            ..self.state.index.clone()
+        };
+        self.commit(Some(index), None, garbage).await
+    }
+
     /// Commits an index, and the log start offset of the log or of the permit, whichever is higher.
     /// On success the garbage is scheduled for deletion.
     async fn commit(

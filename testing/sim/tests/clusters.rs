@@ -406,6 +406,12 @@ fn a_log_start_that_moves_back_finds_the_epochs_of_its_records() {
     tier::run(1_798_583_166_050, None).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
+/// In this seed, a leader with a full disk does not learn that it has been replaced.
+#[test]
+fn a_replaced_leader_begins_no_new_generation() {
+    tier::run(1_798_831_182_003, None).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
 #[test]
 fn tiered_topics_keep_every_record_and_leak_no_object_under_faults() {
     let (met, seeds) = (Mutex::new(Counts::new()), quick_or_long(8, 100));

@@ -152,6 +152,15 @@ impl<'a> Leader<'a> {
             edit.root.epochs.clear();
         }
         let others = self.choose_generation(&mut edit.root, from.0).await?;
+        if others.is_new_generation {
+            // A leader that has been replaced unnoticed also differs from its successor's objects.
+            self.commit_same_index(Vec::new()).await?;
+            tracing::warn!(
+                partition = ?self.partition,
+                from = from.0,
+                "the log differs from its backups, so the archive gets a new copy of it"
+            );
+        }
         // A log that began at the tier's boundary counts as compacted up to there.
         if self.view.compacted_to > self.view.local_start {
             edit.root.complete_from = edit.root.complete_from.max(self.view.compacted_to.0);

@@ -27,6 +27,8 @@ pub(super) struct Others {
     pub(super) objects: Vec<ObjectName>,
     /// There may be further objects from this offset on, which have not been compared.
     pub(super) listed_to: Offset,
+    /// Whether the generation is a new one, because the log differs from the previous one.
+    pub(super) is_new_generation: bool,
 }
 
 impl Leader<'_> {
@@ -53,6 +55,7 @@ impl Leader<'_> {
         root: &mut Root,
         from: i64,
     ) -> Result<Others, TierError> {
+        let mut is_new_generation = false;
         loop {
             let cursor = Name::behind(root.generation, from);
             let after = Some((cursor.as_str(), PAGE_NAMES));
@@ -78,15 +81,15 @@ impl Leader<'_> {
                 || self.was_compacted(&objects, root, from).await?
             {
                 root.generation += 1;
-                tracing::warn!(
-                    partition = ?self.partition,
-                    from,
-                    "the log differs from its backups, so the archive gets a new copy of it"
-                );
+                is_new_generation = true;
             } else {
                 let last = names.last().filter(|_| is_cut);
                 let listed_to = Offset(last.map_or(i64::MAX, |name| name.offsets.end));
-                return Ok(Others { objects, listed_to });
+                return Ok(Others {
+                    objects,
+                    listed_to,
+                    is_new_generation,
+                });
             }
             root.complete_from = root.complete_from.max(from);
         }

@@ -9,7 +9,6 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use ottla_controller::tier::TierIndex;
 use ottla_storage::archive::{IndexName, Kind, Name, folder, index_folder};
 
 use super::Leader;
@@ -103,11 +102,7 @@ impl Leader<'_> {
         }
         // A restore that has attached a lost tier still reads its index and its last objects.
         if !garbage.is_empty() && !self.view.config.is_being_restored {
-            let index = TierIndex {
-                version: self.state.index.version + 1,
-                ..self.state.index.clone()
-            };
-            self.commit(Some(index), None, garbage).await?;
+            self.commit_same_index(garbage).await?;
         }
         for lack in lacks {
             if !self.repair(lack.offsets).await? {

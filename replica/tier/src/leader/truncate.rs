@@ -5,7 +5,6 @@
 
 use std::collections::VecDeque;
 
-use ottla_controller::tier::TierIndex;
 use ottla_protocol::types::Offset;
 
 use super::copy::Builder;
@@ -17,11 +16,7 @@ use crate::index::Entry;
 impl Leader<'_> {
     pub(crate) async fn truncate(&mut self, Offset(end): Offset) -> Result<(), TierError> {
         if self.state.index.root.is_none() {
-            let index = TierIndex {
-                version: self.state.index.version + 1,
-                ..self.state.index.clone()
-            };
-            return self.commit(Some(index), None, Vec::new()).await;
+            return self.commit_same_index(Vec::new()).await;
         }
         let mut edit = self.edit().await?;
         self.dissolve_pages(&mut edit, end).await?;
