@@ -177,7 +177,8 @@ impl Check<'_> {
         let log = self.log;
         let answer = self.answer;
         // As in Kafka, there is no youngest record while that record is not committed.
-        if time == MAX_TIMESTAMP && answer.offset == -1 && log.written_to > self.asked.before.end {
+        let has_uncommitted = log.written_to.get(&self.asked.broker) > Some(&self.asked.before.end);
+        if time == MAX_TIMESTAMP && answer.offset == -1 && has_uncommitted {
             return Ok(());
         }
         let kept_from = log.bounds.kept_from;

@@ -73,8 +73,8 @@ pub(super) struct Log {
     pub(super) epoch: LeaderEpoch,
     /// The highest end that the tier has had in the metadata.
     pub(super) tiered_to: i64,
-    /// The end of the leader's log, with the records that are not committed.
-    pub(super) written_to: i64,
+    /// The end of each broker's log when it last led, with the records that were not committed.
+    pub(super) written_to: BTreeMap<BrokerId, i64>,
     /// The highest offset in any DeleteRecords request.
     pub(super) deletion_asked: i64,
     /// The checksums of the acknowledged batches that this copy has not reached yet.
@@ -111,7 +111,7 @@ impl Log {
             leader: BrokerId::NONE,
             epoch: LeaderEpoch::NONE,
             tiered_to: 0,
-            written_to: 0,
+            written_to: BTreeMap::new(),
             deletion_asked: 0,
             acknowledged: BTreeMap::new(),
             behind_in: None,
@@ -150,10 +150,12 @@ impl Log {
             let replica = broker.replicas.partitions.get(self.name, 0);
             let leader = replica.filter(|it| it.is_led_here() && it.trust() == Trust::Proven);
             let Some(leader) = leader else { continue };
-            let marks = leader.marks().ok();
-            let Some(marks) = marks.filter(|it| it.leader_epoch >= self.epoch) else {
+            let Ok(marks) = leader.marks() else { continue };
+            self.written_to
+                .insert(broker.node_id, marks.log_end_offset.0);
+            if marks.leader_epoch < self.epoch {
                 continue;
-            };
+            }
             if leader.is_behind_tier() {
                 self.behind_in = Some(marks.leader_epoch);
                 continue;
@@ -234,7 +236,6 @@ impl Log {
 
     /// Reads the newly committed batches.
     fn read(&mut self, leader: &Partition, marks: &Watermarks) -> Result<(), Violation> {
-        self.written_to = marks.log_end_offset.0;
         let uncommitted = (marks.log_end_offset - marks.high_watermark).unsigned_abs();
         self.uncommitted_max = self.uncommitted_max.max(uncommitted);
         if self.bounds.losses > 0 {
