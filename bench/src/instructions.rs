@@ -5,7 +5,7 @@
 //! a request that arrives in two reads) only add work, so the cheapest of several rounds is used.
 //! Responses fit into the socket buffer, or the work would depend on how fast the client reads.
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use rustix::io::{ReadWriteFlags, preadv2};
 use std::io::{IoSliceMut, Write as _};
 use std::process::Command;
@@ -49,6 +49,7 @@ const PATHS: &[HotPath] = &[
 /// The path that needs a cluster. The counted broker leads all of the topic's partitions.
 pub const REPLICATED: &str = "a produce and its follower's fetch beside 199 idle partitions";
 const REPLICATED_PARTITIONS: i32 = 200;
+const REPLICATED_ATTEMPTS: usize = 3;
 
 const COUNTERS: [fn(&Counts) -> f64; 3] = [|c| c.instructions, |c| c.atomics, |c| c.allocations];
 
@@ -69,14 +70,27 @@ pub fn count(places: &Places) -> Result<Vec<(&'static str, [f64; 3])>> {
 /// Counts a leader whose follower is a real broker. Timing can also save work here, because one
 /// fetch may carry both a batch and the previous high watermark, so the median round is used.
 pub fn count_replicated(places: &Places) -> Result<[f64; 3]> {
-    let (leader, follower) = Counted::start_with_other(places, Scope::RequestCore)?;
-    let mut step = Topic::produce_replicated(&leader.peer, &follower, REPLICATED_PARTITIONS)?;
-    let rounds = leader.rounds(&mut step, ROUNDS, STEPS)?;
+    let rounds = replicated_rounds(places)?;
     Ok(COUNTERS.map(|column| {
         let mut counts: Vec<f64> = rounds.iter().map(column).collect();
         counts.sort_by(f64::total_cmp);
         counts[ROUNDS / 2]
     }))
+}
+
+/// A broker hands its partitions over if its controller thread makes no progress for five seconds,
+/// which can happen under valgrind on a busy machine. The count then starts again.
+fn replicated_rounds(places: &Places) -> Result<Vec<Counts>> {
+    for _ in 0..REPLICATED_ATTEMPTS {
+        let (leader, follower) = Counted::start_with_other(places, Scope::RequestCore)?;
+        let step = Topic::produce_replicated(&leader.peer, &follower, REPLICATED_PARTITIONS);
+        let rounds = step.and_then(|mut step| leader.rounds(&mut step, ROUNDS, STEPS));
+        if !Topic::has_changed_leader(&follower)? {
+            return rounds.with_context(|| leader.peer.log_tail());
+        }
+        eprintln!("the leader has changed; {}", follower.log_tail());
+    }
+    bail!("the counted broker has lost its leadership in every attempt")
 }
 
 /// Describes everything other than the source code that the counts depend on.

@@ -106,6 +106,14 @@ impl<'a> Topic<'a> {
         topic.produce(partitions - 1..partitions, SMALL)
     }
 
+    /// Whether `peer` knows of a partition that is past its first leader epoch.
+    pub(crate) fn has_changed_leader(peer: &Peer) -> Result<bool> {
+        let all = MetadataRequest::default().with_topics(None);
+        let known = Line::to(peer)?.call(METADATA, &all)?;
+        let mut partitions = known.topics.iter().flat_map(|topic| &topic.partitions);
+        Ok(partitions.any(|partition| partition.leader_epoch > 0))
+    }
+
     /// Sends one batch from each client concurrently. Client i uses partition i modulo the
     /// partition count.
     pub(crate) fn produce(&self, clients: Range<i32>, batch: Batch) -> Result<Step> {
