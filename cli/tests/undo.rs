@@ -77,6 +77,23 @@ fn the_undo_of_a_second_job_does_not_bring_the_first_one_back() {
 }
 
 #[test]
+fn a_write_that_copies_the_headers_of_a_correction_is_no_correction() {
+    require!(JQ, KCAT);
+    let sh = Shell::new();
+    sh.prints(
+        r#"create t -p 1; put t k='{"a":1,"b":1,"c":1}'; put t -H by=job k='{"a":0,"b":1,"c":1}'
+        ottla state undo t --from 0:1 -H by=job -y >&2
+        copied=$(kcat -b $OTTLA_BOOTSTRAP -C -t t -o 2 -c 1 -f %h | sed 's/,ottla/ -H ottla/')
+        put t -H $copied k='{"a":1,"b":2,"c":1}'
+        put t -H $copied -H by=other k='{"a":1,"b":2,"c":0}'
+        for writes in '0:2 -H by=other' '0:1 -H ottla-undo=0:1'; do
+            ottla state undo t --from $writes -y >&2; dump t
+        done | paste -sd' '"#,
+        r#"k={"a":1,"b":2,"c":1} k={"a":0,"b":2,"c":1}"#,
+    );
+}
+
+#[test]
 fn an_undo_continues_where_narrower_ones_have_stopped() {
     require!(JQ);
     let sh = Shell::new();

@@ -7,6 +7,7 @@ use ottla_state::topic::{Entry, Pages, ResolvedCut};
 use ottla_state::{At, Brokers, Offsets};
 use serde::{Deserialize, Serialize};
 
+use super::history::Undone;
 use crate::fields::DEPTH_MAX;
 use crate::filter::Filter;
 use crate::version::Version;
@@ -127,7 +128,8 @@ impl Choice {
                     let record = record.to_owned();
                     self.passes_filter(Entry { partition, record }, &cut.topic, codec)
                 };
-                let is_correction = record.headers().any(|it| it.0 == UNDO_HEADER.as_bytes());
+                let is_correction = record.headers().any(|it| it.0 == UNDO_HEADER.as_bytes())
+                    && Undone::of_record(&record.to_owned()).is_some();
                 if is_correction == takes_corrections
                     && self.headers.iter().all(has)
                     && (self.filter.is_empty() || passes()?)

@@ -7,10 +7,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
+use ottla_protocol::record::Record;
 use ottla_state::topic::RecordPosition;
 use serde::{Deserialize, Serialize};
 
-use super::choice::FieldPath;
+use super::choice::{FieldPath, UNDO_HEADER};
 use super::replay::{Replay, Skipped, Value};
 use crate::fields::DEPTH_MAX;
 use crate::version::Version;
@@ -22,18 +23,45 @@ const NAMED_FIELDS_MAX: usize = 100;
 const CORRECTIONS_MAX: usize = 32;
 
 /// The value of [`UNDONE_HEADER`].
-#[derive(Default, PartialEq, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub(super) struct Undone {
     records: VecDeque<(i32, i64)>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     fields: Vec<FieldPath>,
+    /// The [`checksum`] of the correction.
+    crc: u32,
+}
+
+/// Covers the key, the value and the headers that are not an undo's. It tells a correction from the
+/// write of an application that copies the headers of the record that it has read.
+pub(super) fn checksum<B: AsRef<[u8]>>(
+    key: &Option<B>,
+    value: &Option<B>,
+    headers: &[(B, Option<B>)],
+) -> u32 {
+    let own = [UNDO_HEADER, UNDONE_HEADER].map(str::as_bytes);
+    let others = headers.iter().filter(|it| !own.contains(&it.0.as_ref()));
+    let others = others.flat_map(|(name, value)| [Some(name), value.as_ref()]);
+    let parts = [key.as_ref(), value.as_ref()].into_iter().chain(others);
+    parts.fold(0, |crc, part| {
+        let bytes = part.map(B::as_ref);
+        let length = bytes.map_or(-1, |bytes| bytes.len() as i32);
+        let crc = crc32c::crc32c_append(crc, &length.to_be_bytes());
+        crc32c::crc32c_append(crc, bytes.unwrap_or_default())
+    })
 }
 
 impl Undone {
-    pub(super) fn of(version: &Version) -> Option<Undone> {
-        let mut headers = version.entry.record.headers.iter();
+    /// Returns `None` unless an undo has written the record.
+    pub(super) fn of_record(record: &Record) -> Option<Undone> {
+        let mut headers = record.headers.iter();
         let (_, json) = headers.find(|it| it.0 == UNDONE_HEADER.as_bytes())?;
         let undone: Undone = serde_json::from_slice(json.as_ref()?).ok()?;
+        (undone.crc == checksum(&record.key, &record.value, &record.headers)).then_some(undone)
+    }
+
+    pub(super) fn of(version: &Version) -> Option<Undone> {
+        let undone = Undone::of_record(&version.entry.record)?;
         // In a copy of the topic, the record may have a lower offset.
         let own = version.position();
         let is_before = |it: RecordPosition| it.partition != own.partition || it < own;
@@ -65,7 +93,8 @@ impl Undone {
         self.records.capacity() * size_of::<(i32, i64)>()
     }
 
-    pub(super) fn into_json(mut self, fields: &[FieldPath]) -> Vec<u8> {
+    pub(super) fn into_json(mut self, fields: &[FieldPath], crc: u32) -> Vec<u8> {
+        self.crc = crc;
         self.fields = fields.to_vec();
         serde_json::to_vec(&self).unwrap_or_default()
     }
@@ -134,10 +163,6 @@ impl<'a> History<'a> {
         let all = writes.iter().enumerate();
         let mut named =
             Vec::from_iter(all.filter_map(|(at, it)| Some((at, Undone::of(&it.version)?))));
-        // An application may copy the headers of the record that it has read.
-        named.dedup_by(|later, first| {
-            later.1 == first.1 && writes[later.0].version.json != writes[first.0].version.json
-        });
         let mut history = History {
             writes,
             corrections: BTreeMap::new(),

@@ -310,12 +310,13 @@ impl Passes<'_> {
         plan.correction = slot.replay.finish(self.side, fields, topic, codec);
         let undone = std::mem::take(&mut plan.notes.undone);
         if let Some(Ok(record)) = &mut plan.correction.record {
+            let crc = history::checksum(&record.key, &record.value, &record.headers);
             record
                 .headers
                 .retain(|(name, _)| name != UNDONE_HEADER.as_bytes());
             record
                 .headers
-                .push((UNDONE_HEADER.into(), Some(undone.into_json(fields))));
+                .push((UNDONE_HEADER.into(), Some(undone.into_json(fields, crc))));
         }
         let mut only_key = last.entry.clone();
         only_key.record.value = None;

@@ -41,23 +41,25 @@ fn undo(history: &str, fields: &[&str], side: Side) -> (Option<String>, Vec<Stri
         .iter()
         .map(|it| it.parse().expect("it is a path"))
         .collect();
-    let header = |indexes: &str| {
+    let header = |indexes: &str, crc: u32| {
         let records = indexes
             .split(',')
             .filter_map(|it| Some((0, it.parse::<i64>().ok()?)));
-        let undone = json!({"records": Vec::from_iter(records), "fields": fields});
+        let undone = json!({"records": Vec::from_iter(records), "fields": fields, "crc": crc});
         (UNDONE_HEADER.into(), Some(undone.to_string().into()))
     };
     let write = |(offset, written): (i64, &str)| {
         let mut parts = written.trim_start_matches('!').split('^');
         let value = parts.next().unwrap_or_default().replace('\'', "\"");
-        let record = Record {
+        let mut record = Record {
             offset: Offset(offset),
             timestamp: 0,
             key: Some("key".into()),
             value: (value != "-").then(|| value.into()),
-            headers: parts.map(header).collect(),
+            headers: Vec::new(),
         };
+        let crc = history::checksum(&record.key, &record.value, &[]);
+        record.headers.extend(parts.map(|it| header(it, crc)));
         let entry = Entry {
             partition: 0,
             record,
