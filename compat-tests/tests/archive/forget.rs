@@ -423,16 +423,19 @@ fn a_key_that_means_several_keys_erases_none_of_the_others() -> Result<()> {
     let text = r#"syntax = "proto3"; message K { map<int32, int32> m = 1; repeated int32 r = 2; }"#;
     register("m-key", "key.proto", text)?;
     register("n-key", "key.avsc", r#"{"type": "map", "values": "int"}"#)?;
-    for (subject, key) in [
-        ("m", r#"{"m":{"1":1,"2":2}}"#),
-        ("m", r#"{"r":[1,2]}"#),
-        ("n", r#"{"a":1,"b":2}"#),
+    register("u-key", "key.avsc", r#"["int", "long"]"#)?;
+    run(r#"state forget p {"long":5} --key-schema u-key"#)?;
+    for (subject, key, cause) in [
+        ("m", r#"{"m":{"1":1,"2":2}}"#, "several encodings"),
+        ("m", r#"{"r":[1,2]}"#, "several encodings"),
+        ("n", r#"{"a":1,"b":2}"#, "several encodings"),
+        ("u", "5", r#"name the branch, as in {"int":5}"#),
     ] {
         let output = try_ottla(&format!(
             "state forget p {key} --key-schema {subject}-key --check -b {b}"
         ))?;
         ensure!(
-            !output.status.success() && output.all().contains("several encodings"),
+            !output.status.success() && output.all().contains(cause),
             "{}",
             output.all()
         );

@@ -41,6 +41,10 @@ impl Search {
             let shown = key[..key.len().min(SHOWN_BYTES_MAX)].escape_ascii();
             format!("the key {shown} is the same in {format}: forget it too, with --base64")
         };
+        let mut bare = self.keys.iter().skip(self.bare_from.unwrap_or(usize::MAX));
+        if header.is_none() && bare.any(|own| own == key) {
+            return Some(same_in("its bytes, but has no schema id"));
+        }
         if self.has_protobuf
             && with_ids().any(|own| is_same_message(own, key, header) == Some(true))
         {

@@ -223,6 +223,8 @@ mod tests {
             schema_ids: Some([1, 2].into()),
             ..Search::default()
         };
+        assert!(search.other_encoding(b"ab", None).is_some());
+        assert!(search.other_encoding(b"ac", None).is_none());
         for (id, expected) in [
             (&[0, 0, 0, 0, 1][..], (1, false)),
             (&[0, 0, 0, 0, 2], (0, false)),

@@ -35,6 +35,11 @@ pub(super) fn unambiguous(mut encoders: Vec<Encoder>, json: &[u8]) -> Outcome<Ve
             "a key with an array or a map has several encodings: give its exact bytes with --base64",
         ));
     }
+    if let Some(named) = encoders.iter().find_map(|one| with_branch_names(one, json)) {
+        return Err(Fault::usage(format!(
+            "the key may fit several branches of a union: name the branch, as in {named}"
+        )));
+    }
     let is_ambiguous = |one: &&Encoder| {
         let form = forms.iter().find(|form| one.encode(form).is_ok());
         form.is_some_and(|form| form != json && changed_default(&encoders, form).is_some())
@@ -66,6 +71,35 @@ fn has_collection(encoder: &Encoder, key: &Value, pointer: &str) -> bool {
     }
 }
 
+/// Returns an Avro key as it is decoded, if that names a branch which `json` does not. The decoder
+/// names a branch if a union has others of the same JSON type.
+fn with_branch_names(encoder: &Encoder, json: &[u8]) -> Option<Value> {
+    let given = serde_json::from_slice(json).unwrap_or(Value::Null);
+    completed(encoder, json)
+        .filter(|decoded| encoder.schema.format() == Format::Avro && is_wrapped(&given, decoded))
+}
+
+fn is_wrapped(given: &Value, decoded: &Value) -> bool {
+    match (given, decoded) {
+        (Value::Object(given), Value::Object(decoded)) => {
+            given.iter().any(|(name, member)| match decoded.get(name) {
+                Some(decoded) => is_wrapped(member, decoded),
+                None => decoded.values().any(|inner| inner.get(name).is_some()),
+            })
+        }
+        _ => decoded.is_object(),
+    }
+}
+
+/// Encodes a key and decodes it again, with the defaults of the fields that it omits.
+fn completed(encoder: &Encoder, json: &[u8]) -> Option<Value> {
+    let key = encoder.encode(json).ok()?;
+    let text = encoder
+        .schema
+        .decode_with_defaults(SchemaId::split(&key)?.1);
+    serde_json::from_str(&text.ok()?).ok()
+}
+
 /// Only Protobuf accepts the name of a message.
 fn fitting_messages(encoders: &[Encoder], forms: &[Vec<u8>]) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
@@ -81,12 +115,7 @@ fn fitting_messages(encoders: &[Encoder], forms: &[Vec<u8>]) -> BTreeSet<String>
 /// Returns a field that `json` omits, and that two versions fill with different values.
 fn changed_default(encoders: &[Encoder], json: &[u8]) -> Option<String> {
     let given: Value = serde_json::from_slice(json).ok()?;
-    let completed = |one: &Encoder| {
-        let key = one.encode(json).ok()?;
-        let text = one.schema.decode_with_defaults(SchemaId::split(&key)?.1);
-        serde_json::from_str::<Value>(&text.ok()?).ok()
-    };
-    let all = Vec::from_iter(encoders.iter().filter_map(completed));
+    let all = Vec::from_iter(encoders.iter().filter_map(|one| completed(one, json)));
     all.iter()
         .find_map(|one| all.iter().find_map(|other| difference(&given, one, other)))
 }
