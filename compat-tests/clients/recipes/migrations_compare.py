@@ -10,7 +10,7 @@ from migrations_table import Table
 from postgres_server import Postgres
 from three_brokers import Cluster
 
-from services import expect
+from services import expect, http
 
 Row = dict[str, Any]
 # For each column that differs, and each key: the cells of PostgreSQL and of the table.
@@ -102,6 +102,11 @@ def compare(cluster: Cluster, database: Postgres, table: Table) -> Differences:
     assert verified["verdict"] in verdicts, f"{list(found)} differ, and verify says {verified}"
     if found:
         health = cluster.run("cluster", "health").stderr
-        for word in ("tables_may_differ", table.topic, *found):
-            assert word in health, f"health does not name {word}: {health}"
+        assert "tables_may_differ" in health, f"health has no remark: {health}"
+        # The command prints only the first five topics of each broker.
+        problems = http(f"{cluster.addresses.http}/api/v1/cluster")["problems"]
+        names = [name for one in problems if one["id"] == "tables_may_differ" for name in one["of"]]
+        remark = " ".join(name for name in names if name.startswith(f"{table.topic}:"))
+        for column in found:
+            assert column in remark, f"health does not name {column}: {names}"
     return found
