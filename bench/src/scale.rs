@@ -64,7 +64,7 @@ fn start(places: &Places, threads: usize) -> Result<Peer> {
 }
 
 /// Starts a cluster of brokers 1 and 2, with one network thread each. The first may be very slow:
-/// it has no vote, so no election waits for it, and its session and its place in an ISR last.
+/// it has no vote, so no election waits for it, and its session and ISR timeouts are long.
 fn start_pair(first: &Places, second: &Places) -> Result<(Peer, Peer)> {
     let controller = format!("127.0.0.1:{}", free_port()?);
     let start = |places: &Places, id: i32, roles: &str, more_listeners: &str| -> Result<Peer> {
