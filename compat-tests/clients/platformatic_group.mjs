@@ -171,5 +171,9 @@ obey({
     }
     await admin.close()
   },
-  close: () => consumer.close(true),
+  async close() {
+    // With the new protocol the client leaves its streams open, and their next fetch fails.
+    if (!classic) await stream.close()
+    await consumer.close(true)
+  },
 })
