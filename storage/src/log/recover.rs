@@ -306,9 +306,8 @@ impl Log {
             if let Some(index) = self.segments.last_mut().and_then(Segment::loaded_index_mut) {
                 index.close_times();
             }
-            if base > walk.producers_from && !self.snapshots.contains(&base) {
-                let state = snapshot::encode(&self.producers);
-                self.pending_snapshots.push((base, state));
+            if base > walk.producers_from {
+                self.load_or_create_snapshot(base, walk)?;
             }
             self.segments.push(segment);
             let next = later.front().map(|next| next.base_offset);
@@ -322,6 +321,22 @@ impl Log {
                     return self.cut(walk, path, position, fault, later);
                 }
             }
+        }
+        Ok(())
+    }
+
+    /// The snapshot at the start of a segment replaces the replayed producer state. Compaction may
+    /// have removed a marker since the previous snapshot, and its transaction would stay open.
+    fn load_or_create_snapshot(&mut self, base: Offset, walk: &mut Walk) -> Result<(), LogError> {
+        if self.snapshots.contains(&base)
+            && let Some((at, producers)) = self.newest_snapshot(base, &mut walk.report)?
+            && at == base
+        {
+            *self.producers = producers;
+            walk.producers_from = base;
+        } else {
+            let state = snapshot::encode(&self.producers);
+            self.pending_snapshots.push((base, state));
         }
         Ok(())
     }

@@ -147,6 +147,13 @@ impl World {
             let open = written.fate == Fate::Open;
             assert!(!open || found.contains(offset), "{context}: {offset}");
         }
+        let producers = self.with(|log| log.producers().clone());
+        for (id, entry) in producers.iter() {
+            if let Some(Offset(first)) = entry.current_transaction_first_offset {
+                let fate = self.model[&first].fate;
+                assert_eq!(fate, Fate::Open, "{context}: {id:?} is open from {first}");
+            }
+        }
         // A batch that straddles the log start offset also returns its records below it.
         self.alive
             .retain(|offset| found.contains(offset) || *offset < start);

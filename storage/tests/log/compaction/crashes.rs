@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_storage::disk::memory::{Crash, InjectedError, Injection, Operation};
 use ottla_storage::log::Log;
 
-use super::world::{DIR, World};
+use super::world::{DELETE_RETENTION_MS, DIR, World};
 use crate::log::world::read_all;
 
 /// A fully checkpointed log with records to compact.
@@ -93,6 +93,25 @@ fn a_crash_anywhere_in_completing_a_swap_is_recovered_from() {
                 world.reopen(&context);
             }
         }
+    }
+}
+
+#[test]
+fn recovery_from_an_old_checkpoint_reopens_no_transaction_whose_marker_is_removed() {
+    for seed in 0..20 {
+        let mut world = prepared(seed);
+        world.delete_start();
+        // These supersede the records of the transactions, and the last batches of their producers.
+        (0..60).for_each(|_| world.append());
+        (0..10).for_each(|_| world.append_transactional());
+        assert!(world.checkpoint());
+        for _ in 0..4 {
+            world.now_ms += DELETE_RETENTION_MS;
+            world.compact_and_check(&format!("seed {seed}"));
+        }
+        world.crash(Crash::Process);
+        world.saved.recovery_point = world.saved.log_start_offset;
+        world.reopen(&format!("seed {seed}"));
     }
 }
 

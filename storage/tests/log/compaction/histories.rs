@@ -11,11 +11,13 @@ use crate::log::seeds::{any_crash, seeds};
 /// Compaction removes a producer's batch because of a later one, which is then lost in a power
 /// failure.
 const SEED_OF_A_LOST_SEQUENCE: u64 = 1_798_287_145_389;
+/// Recovery starts at a snapshot with an open transaction, whose marker compaction has removed.
+const SEED_OF_A_REMOVED_MARKER: u64 = 1_798_859_405_163;
 
 #[test]
 fn random_histories_with_compactions_truncations_retention_and_crashes_match_the_model() {
     let mut rounds = 0;
-    let plain = seeds(30).chain([SEED_OF_A_LOST_SEQUENCE]);
+    let plain = seeds(30).chain([SEED_OF_A_LOST_SEQUENCE, SEED_OF_A_REMOVED_MARKER]);
     let journaled = seeds(15).map(|seed| (seed, World::journaled(seed)));
     for (seed, mut world) in plain.map(|seed| (seed, World::new(seed))).chain(journaled) {
         world.small_maps = true;
