@@ -17,7 +17,7 @@ use ottla_protocol::error::ErrorCode;
 use crate::arguments::ClientArgs;
 use crate::fault::{Fault, Outcome};
 use crate::interrupt::stop_signal;
-use crate::output::log_parsed_position;
+use crate::output::{OutputFormat, log_parsed_position};
 use crate::registry::decoding::DecodeArgs;
 use feed::{Feed, Step};
 use filter::Filter;
@@ -161,6 +161,9 @@ fn consume(args: &ConsumeArgs, client: &ClientArgs) -> Outcome {
         until,
         group: args.group.clone(),
         read_committed: args.read_committed || args.isolation == Some(Isolation::ReadCommitted),
+        warns_of_transactions: client.output != OutputFormat::Table
+            && !args.read_committed
+            && args.isolation.is_none(),
         count: args.count,
         filter: args.filter.clone(),
         decoder: args.decode.decoder(client),

@@ -89,6 +89,8 @@ impl PollLimits<'_> {
 
 pub struct Reader {
     pub cluster: Cluster,
+    /// A record of a transaction has been returned.
+    pub has_read_transactions: bool,
     spans: BTreeMap<At, Span>,
     leaders: Leaders,
     reading: ReaderOptions,
@@ -109,6 +111,7 @@ impl Reader {
     pub fn new(cluster: Cluster, reading: ReaderOptions) -> Self {
         Self {
             cluster,
+            has_read_transactions: false,
             spans: BTreeMap::new(),
             leaders: Leaders::new(),
             reading,
@@ -339,7 +342,8 @@ impl Reader {
                 }
                 let aborted = Aborted::of(partition, self.reading.read_committed);
                 if let Some(data) = &partition.records {
-                    unpack(name, index, data, span, aborted, left, into)?;
+                    self.has_read_transactions |=
+                        unpack(name, index, data, span, aborted, left, into)?;
                 }
             }
         }
@@ -416,6 +420,7 @@ impl Aborted {
     }
 }
 
+/// Returns whether any of the added records belongs to a transaction.
 fn unpack(
     topic: &str,
     partition: i32,
@@ -424,7 +429,8 @@ fn unpack(
     mut aborted: Aborted,
     left: &mut PollLimits<'_>,
     into: &mut Vec<Record>,
-) -> Outcome {
+) -> Outcome<bool> {
+    let mut has_transactions = false;
     while !data.is_empty() && !left.is_used_up() {
         // Kafka may truncate the last batch. The next fetch returns it whole.
         let Ok(batch) = RecordBatchView::parse(data) else {
@@ -454,8 +460,9 @@ fn unpack(
                 }
                 if left.is_used_up() {
                     span.next_offset = record.offset.0;
-                    return Ok(());
+                    return Ok(has_transactions);
                 }
+                has_transactions |= batch.is_transactional();
                 let record = owned(topic, partition, record);
                 left.records -= 1;
                 left.size_bytes = left.size_bytes.saturating_sub(record.size_bytes());
@@ -467,7 +474,7 @@ fn unpack(
         span.next_offset = span.next_offset.max(end);
         data = &data[batch.size_bytes()..];
     }
-    Ok(())
+    Ok(has_transactions)
 }
 
 pub(crate) fn owned(topic: &str, partition: i32, record: ottla_protocol::record::Record) -> Record {

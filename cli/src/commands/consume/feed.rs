@@ -30,6 +30,8 @@ pub(crate) struct Feed {
     pub(crate) only_existing: bool,
     pub(crate) group: Option<String>,
     pub(crate) read_committed: bool,
+    /// The output is an export, and the user has chosen no isolation level.
+    pub(crate) warns_of_transactions: bool,
     /// The maximum number of records to deliver, counted after filtering.
     pub(crate) count: Option<u64>,
     pub(crate) filter: Filter,
@@ -112,6 +114,12 @@ impl OpenFeed {
         mut take: impl FnMut(Step) -> Outcome,
     ) -> Outcome {
         let read = self.read(stopped, &mut take);
+        if self.feed.warns_of_transactions && self.reader.has_read_transactions {
+            notice!(
+                "warning: the output has records of transactions, which may be open or aborted; \
+                 --read-committed exports only the committed ones"
+            );
+        }
         let Some(member) = &mut self.member else {
             return read.and(self.skipped_partitions);
         };
