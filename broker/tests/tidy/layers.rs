@@ -110,6 +110,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "client/admin",
         &[
+            "ottla-platform",
             "ottla-coordinator",
             "ottla-protocol",
             "ottla-security",

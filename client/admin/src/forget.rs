@@ -14,6 +14,7 @@ use ottla_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 use ottla_protocol::schema_id::{Part, SchemaId};
+use ottla_state::topic::Entry;
 use ottla_state::traces::{COMPACT_TO_KEY, CompactedLog, Gone, Place, Search, Trace, sum_ms};
 
 use crate::writer::Writer;
@@ -23,6 +24,8 @@ pub use survey::Survey;
 pub const UNSEEN: &str = "other clusters, other topics (copies, dead letters), other archives, \
     exports and consumers, old versions in a bucket, and disks that have left the cluster";
 
+/// This header marks the tombstones, so that no undo brings the key back.
+const FORGET_HEADER: &str = "ottla-forget";
 const RESOURCE_TOPIC: i8 = 2;
 const OPERATION_APPEND: i8 = 2;
 const OPERATION_SUBTRACT: i8 = 3;
@@ -176,10 +179,18 @@ fn tombstone(search: &Search, index: usize) -> Record {
     let id = ids
         .filter(|it| SchemaId::split(it).is_some())
         .min_by_key(|it| it.len());
+    let mut headers = Vec::from_iter(id.map(|id| (Part::Key.header().into(), Some(id.to_vec()))));
+    headers.push((FORGET_HEADER.into(), Some(Vec::new())));
     Record {
-        headers: Vec::from_iter(id.map(|id| (Part::Key.header().into(), Some(id.to_vec())))),
+        headers,
         ..Record::new(key.cloned(), None)
     }
+}
+
+/// Returns whether the record is the tombstone of a forgotten key.
+pub(crate) fn is_erasure(Entry { record, .. }: &Entry) -> bool {
+    let mut headers = record.headers.iter();
+    record.value.is_none() && headers.any(|it| it.0 == FORGET_HEADER.as_bytes())
 }
 
 fn raise(ends: &mut BTreeMap<i32, i64>, partition: i32, end: i64) {

@@ -3,6 +3,7 @@
 
 mod choice;
 mod history;
+mod key_ranges;
 mod merge;
 mod newer;
 mod partial;
@@ -10,6 +11,8 @@ mod passes;
 mod period;
 mod replay;
 mod report;
+
+use std::cell::OnceCell;
 
 use ottla_client::cluster::Cluster;
 use ottla_client::cut;
@@ -69,11 +72,14 @@ impl Undo {
         let has_origins = self.check(cluster)?;
         let records = Records::find(brokers, &self.period, &self.choice.prefix)?;
         let cut = &records.latest.cut;
+        let timestamp_type = cluster.topic_config(&cut.topic, "message.timestamp.type");
         let passes = Passes {
             chosen: (self.choice).among(brokers, codec, cut, records.of_period.clone())?,
             records: &records,
             choice: &self.choice,
             side: self.side,
+            has_create_time: timestamp_type.as_deref() == Some("CreateTime"),
+            ranges: OnceCell::new(),
         };
         if let Some(transaction) = transaction.as_mut().filter(|_| has_origins) {
             let partitions = cut.offsets().0.into_iter().zip(records.undecided());
@@ -202,10 +208,8 @@ fn append(
             record.headers.retain(|(name, _)| *name != header.0);
             record.headers.push(header.clone());
             for &partition in &plan.partitions {
-                // With its old timestamp, retention could delete the record immediately.
                 let record = Record {
                     partition,
-                    timestamp_ms: -1,
                     ..record.clone()
                 };
                 writer.add(record).map_err(refused)?;

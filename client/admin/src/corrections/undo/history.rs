@@ -30,6 +30,10 @@ pub(super) struct Undone {
     fields: Vec<FieldPath>,
     /// The [`checksum`] of the correction.
     crc: u32,
+    /// The timestamp of the correction, unless the broker sets it. A later write with copied
+    /// headers may return to the same value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    time: Option<i64>,
 }
 
 /// Covers the key, the value and the headers that are not an undo's. It tells a correction from the
@@ -57,7 +61,9 @@ impl Undone {
         let mut headers = record.headers.iter();
         let (_, json) = headers.find(|it| it.0 == UNDONE_HEADER.as_bytes())?;
         let undone: Undone = serde_json::from_slice(json.as_ref()?).ok()?;
-        (undone.crc == checksum(&record.key, &record.value, &record.headers)).then_some(undone)
+        let is_own = undone.crc == checksum(&record.key, &record.value, &record.headers)
+            && undone.time.is_none_or(|time| time == record.timestamp);
+        is_own.then_some(undone)
     }
 
     pub(super) fn of(version: &Version) -> Option<Undone> {
@@ -93,7 +99,13 @@ impl Undone {
         self.records.capacity() * size_of::<(i32, i64)>()
     }
 
-    pub(super) fn into_json(mut self, fields: &[FieldPath], crc: u32) -> Vec<u8> {
+    pub(super) fn into_json(
+        mut self,
+        fields: &[FieldPath],
+        crc: u32,
+        time: Option<i64>,
+    ) -> Vec<u8> {
+        self.time = time;
         self.crc = crc;
         self.fields = fields.to_vec();
         serde_json::to_vec(&self).unwrap_or_default()

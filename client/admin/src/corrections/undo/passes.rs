@@ -1,6 +1,7 @@
 //! Plans the keys of the chosen writes in the order of their bytes. Each pass over the records
 //! replays as many of the next keys as fit in memory.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -12,10 +13,12 @@ use ottla_state::{Brokers, Offsets};
 
 use super::choice::Choice;
 use super::history::{self, Role, UNDONE_HEADER, Undone, Write};
+use super::key_ranges::KeyRanges;
 use super::merge::Side;
 use super::period::Records;
 use super::replay::{Correction, Replay, Skipped};
 use crate::append_order::AppendOrder;
+use crate::forget::is_erasure;
 use crate::version::Version;
 
 const MEMORY_BYTES_MAX: usize = 256 << 20;
@@ -73,6 +76,8 @@ impl Slot {
 #[derive(Default)]
 struct Slots {
     by_key: BTreeMap<Vec<u8>, Box<Slot>>,
+    /// These offsets include all replayed records of the keys.
+    records: Vec<Offsets>,
     size_bytes: usize,
     /// The first key that is left to the next pass.
     end: Option<Vec<u8>>,
@@ -80,7 +85,8 @@ struct Slots {
 
 impl Slots {
     fn get(&mut self, key: Option<&[u8]>) -> Option<&mut Slot> {
-        self.by_key.get_mut(key?).map(Box::as_mut)
+        let key = key.filter(|key| self.end.as_deref().is_none_or(|end| *key < end))?;
+        self.by_key.get_mut(key).map(Box::as_mut)
     }
 
     fn shrink_to(&mut self, memory_bytes: usize) {
@@ -99,13 +105,17 @@ pub(super) struct Passes<'a> {
     pub(super) chosen: Vec<Offsets>,
     pub(super) choice: &'a Choice,
     pub(super) side: Side,
+    /// The topic is known to keep the timestamps that producers set.
+    pub(super) has_create_time: bool,
+    /// The second pass sets this.
+    pub(super) ranges: OnceCell<Option<KeyRanges>>,
 }
 
 pub(super) struct Pass {
     pub(super) plans: Vec<KeyPlan>,
     /// The first key of the next pass.
     pub(super) next: Option<Vec<u8>>,
-    /// The number of all chosen records without a key.
+    /// In the first pass, this is the number of chosen records without a key.
     pub(super) keyless: u64,
 }
 
@@ -124,9 +134,11 @@ impl Passes<'_> {
         let memory_bytes = brokers.memory_bytes().min(MEMORY_BYTES_MAX);
         let latest = &self.records.latest;
         let keys_of = |offsets: &[Offsets]| Pages::of(&latest.cut, offsets).keys_only();
-        let mut slots = Slots::default();
+        let mut slots = self.empty_slots(brokers, first)?;
+        let chosen = self.chosen.iter().zip(&slots.records);
+        let chosen = Vec::from_iter(chosen.map(|(chosen, of_range)| chosen & of_range));
         let mut keyless = 0;
-        keys_of(&self.chosen).visit(brokers, |_, record| {
+        keys_of(&chosen).visit(brokers, |_, record| {
             keyless += u64::from(record.key().is_none());
             if let Some(key) = record.key()
                 && key >= first
@@ -172,6 +184,23 @@ impl Passes<'_> {
         })
     }
 
+    fn empty_slots(&self, brokers: &mut dyn Brokers, first: &[u8]) -> Outcome<Slots> {
+        if !first.is_empty() && self.ranges.get().is_none() {
+            let prefix = &self.choice.prefix;
+            let ranges = KeyRanges::find(brokers, self.records, &self.chosen, prefix, first)?;
+            self.ranges.get_or_init(|| ranges);
+        }
+        let (records, end) = match self.ranges.get() {
+            Some(Some(ranges)) => ranges.range_of(first),
+            _ => (&self.records.replayed[..], None),
+        };
+        Ok(Slots {
+            records: records.to_vec(),
+            end,
+            ..Slots::default()
+        })
+    }
+
     /// A repeated read buffers the records of the keys that have a correction.
     fn read(
         &self,
@@ -182,7 +211,7 @@ impl Passes<'_> {
         is_repeated: bool,
     ) -> Outcome {
         let cut = &self.records.latest.cut;
-        let mut pages = Pages::of(cut, &self.records.replayed);
+        let mut pages = Pages::of(cut, &slots.records);
         while let Some(page) = pages.next(brokers)? {
             page.each(|record| {
                 let slot = slots.get(record.key());
@@ -221,6 +250,7 @@ impl Passes<'_> {
     fn write(&self, version: Version) -> Write {
         let role = match version.position() {
             position if has(&self.records.initial, position) => Role::Initial,
+            _ if is_erasure(&version.entry) => Role::Other,
             position if has(&self.chosen, position) => Role::Chosen,
             _ => Role::Other,
         };
@@ -240,7 +270,10 @@ impl Passes<'_> {
 
     fn note(&self, notes: &mut Notes, Write { version, role }: &Write, skipped: Skipped) {
         notes.has_undecodable |= version.is_undecodable;
-        notes.is_gone = version.json.is_none() && skipped == Skipped::Nothing && notes.writes > 0;
+        notes.is_gone = version.json.is_none()
+            && skipped == Skipped::Nothing
+            && (notes.writes > 0
+                || has(&self.chosen, version.position()) && is_erasure(&version.entry));
         if *role == Role::Chosen && skipped != Skipped::Nothing {
             notes.writes += 1;
             notes.undone.add(version.position());
@@ -310,13 +343,17 @@ impl Passes<'_> {
         plan.correction = slot.replay.finish(self.side, fields, topic, codec);
         let undone = std::mem::take(&mut plan.notes.undone);
         if let Some(Ok(record)) = &mut plan.correction.record {
+            // With its old timestamp, retention could delete the record immediately.
+            record.timestamp_ms = ottla_platform::wall_ms();
+            let time = self.has_create_time.then_some(record.timestamp_ms);
             let crc = history::checksum(&record.key, &record.value, &record.headers);
             record
                 .headers
                 .retain(|(name, _)| name != UNDONE_HEADER.as_bytes());
-            record
-                .headers
-                .push((UNDONE_HEADER.into(), Some(undone.into_json(fields, crc))));
+            record.headers.push((
+                UNDONE_HEADER.into(),
+                Some(undone.into_json(fields, crc, time)),
+            ));
         }
         let mut only_key = last.entry.clone();
         only_key.record.value = None;
