@@ -338,10 +338,11 @@ fn a_damaged_export_is_imported_or_refused_as_a_whole() {
 fn an_export_warns_of_transactions_unless_an_isolation_level_is_chosen() {
     Shell::new().prints(
         "create t -p 1; put t a=1
-        warnings() { ottla consume t -e -o json $* 2>&1 | grep -c 'open or aborted' || :; }
+        warnings() { ottla consume t -e ${*:--o json} 2>&1 | grep -c 'open or aborted' || :; }
         { warnings; put t --transactional-id x a=2
-          warnings; warnings --read-committed; warnings --isolation read_uncommitted
+          warnings; warnings -f %v; warnings -o csv --read-committed
+          warnings -o json --isolation read_uncommitted
         } | paste -sd' '",
-        "0 1 0 0",
+        "0 1 1 0 0",
     );
 }

@@ -97,38 +97,42 @@ fn a_write_that_copies_the_headers_of_a_correction_is_no_correction() {
 fn a_write_that_returns_to_the_value_and_headers_of_a_correction_is_no_correction() {
     require!(JQ, KCAT);
     Shell::new().prints(
-        r#"create t -p 1; put t k='{"a":1,"b":1}'; put t -H by=job k='{"a":0,"b":1}'
-        ottla state undo t --from 0:1 -H by=job -y >&2
-        copied=$(kcat -b $OTTLA_BOOTSTRAP -C -t t -o 2 -c 1 -f %h | sed 's/,ottla/ -H ottla/')
-        put t -H $copied k='{"a":1,"b":2}' k='{"a":1,"b":1}'
-        ottla state undo t --from 0:1 -H ottla-undo=0:1 -y >&2; dump t"#,
-        r#"k={"a":0,"b":1}"#,
+        r#"for t in CreateTime LogAppendTime; do
+        create $t -p 1 -c message.timestamp.type=$t
+        put $t k='{"a":1,"b":1}'; put $t -H by=job k='{"a":0,"b":1}'
+        ottla state undo $t --from 0:1 -H by=job -y >&2
+        copied=$(kcat -b $OTTLA_BOOTSTRAP -C -t $t -o 2 -c 1 -f %h | sed 's/,ottla/ -H ottla/')
+        put $t -H $copied k='{"a":1,"b":2}' k='{"a":1,"b":1}'
+        ottla state undo $t --from 0:5 --to latest --where b=1 -o ndjson | jq -r .field
+        ottla state undo $t --from 0:1 -H ottla-undo=0:1 -y >&2; dump $t
+        done | paste -sd' '"#,
+        r#".b k={"a":0,"b":1} .b k={"a":0,"b":1}"#,
     );
 }
 
 #[test]
-fn a_correction_is_recognised_if_the_broker_sets_its_timestamp() {
-    require!(JQ);
-    Shell::new().prints(
-        "create t -p 1 -c message.timestamp.type=LogAppendTime; put t k=1; put t -H by=job k=0
-        for header in by=job ottla-undo=0:1; do
-            ottla state undo t --from 0:1 -H $header -y >&2; dump t
-        done | paste -sd' '",
-        "k=1 k=0",
-    );
-}
-
-#[test]
-fn a_forgotten_key_stays_absent() {
+fn a_forgotten_key_stays_absent_even_if_it_was_deleted_before() {
     require!(JQ);
     let sh = Shell::new();
     sh.tells(
         0,
         "create t -p 1 -c cleanup.policy=compact -c ottla.state.window.ms=1h
-        put t a=1 b=1 b=; ottla state forget t a -y; ottla state undo t --from 0:2 --to latest -y",
-        "stay absent (1 found)",
+        put t {a,b,c}=1 b= c=; ottla state forget t a -y; ottla state forget t c -y
+        ottla state undo t --from 0:3 --to latest -y",
+        "stay absent (2 found)",
     );
     sh.prints("dump t", "b=1");
+}
+
+#[test]
+fn a_plan_succeeds_without_a_change_only_after_it_was_applied() {
+    let sh = after_a_faulty_job();
+    let undo = "ottla state undo t --from $(<good) --conflicts later -H source";
+    sh.run(&format!(r"{undo}=job 2>&1 | grep -o -- '--plan \w*' >plan"));
+    sh.tells(4, &format!("{undo}=other $(<plan) -y"), "E1761");
+    for result in ["2 keys corrected", "nothing to undo"] {
+        sh.tells(0, &format!("{undo}=job $(<plan) -y"), result);
+    }
 }
 
 #[test]

@@ -17,6 +17,8 @@ pub use finding::Finding;
 pub const LEVEL: i16 = 2;
 /// The topic key that lists the offsets up to which partitions are compacted at once.
 pub const COMPACT_TO_KEY: &str = "ottla.compact.to";
+/// This header marks the tombstone of a forgotten key. An undo can revert any other tombstone.
+pub const FORGET_HEADER: &str = "ottla-forget";
 pub const ENCODINGS_MAX: usize = 384;
 
 /// An offset for some of the encodings in [`Search::keys`], by their index.
@@ -72,7 +74,7 @@ pub struct Report {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct CompactedLog {
     pub partition: i32,
-    /// The last committed tombstones outside transactions.
+    /// The last committed tombstones with [`FORGET_HEADER`] outside transactions.
     pub tombstones: KeyOffsets,
     /// The partition's offset in [`COMPACT_TO_KEY`].
     pub requested_to: i64,

@@ -154,6 +154,7 @@ fn consume(args: &ConsumeArgs, client: &ClientArgs) -> Outcome {
     };
     let mut printer = Printer::new(args.format.as_deref(), client.output)?
         .with_schema_columns(args.decode.is_demanded());
+    let is_export = client.output != OutputFormat::Table || args.format.is_some();
     let feed = Feed {
         topics: args.topics.clone(),
         partitions: args.partitions.clone(),
@@ -161,9 +162,7 @@ fn consume(args: &ConsumeArgs, client: &ClientArgs) -> Outcome {
         until,
         group: args.group.clone(),
         read_committed: args.read_committed || args.isolation == Some(Isolation::ReadCommitted),
-        warns_of_transactions: client.output != OutputFormat::Table
-            && !args.read_committed
-            && args.isolation.is_none(),
+        warns_of_transactions: is_export && !args.read_committed && args.isolation.is_none(),
         count: args.count,
         filter: args.filter.clone(),
         decoder: args.decode.decoder(client),

@@ -15,7 +15,9 @@ use ottla_protocol::messages::incremental_alter_configs_request::{
 };
 use ottla_protocol::schema_id::{Part, SchemaId};
 use ottla_state::topic::Entry;
-use ottla_state::traces::{COMPACT_TO_KEY, CompactedLog, Gone, Place, Search, Trace, sum_ms};
+use ottla_state::traces::{
+    COMPACT_TO_KEY, CompactedLog, FORGET_HEADER, Gone, Place, Search, Trace, sum_ms,
+};
 
 use crate::writer::Writer;
 pub use survey::Survey;
@@ -24,8 +26,6 @@ pub use survey::Survey;
 pub const UNSEEN: &str = "other clusters, other topics (copies, dead letters), other archives, \
     exports and consumers, old versions in a bucket, and disks that have left the cluster";
 
-/// This header marks the tombstones, so that no undo brings the key back.
-const FORGET_HEADER: &str = "ottla-forget";
 const RESOURCE_TOPIC: i8 = 2;
 const OPERATION_APPEND: i8 = 2;
 const OPERATION_SUBTRACT: i8 = 3;

@@ -4,14 +4,14 @@ use ottla_protocol::batch::RecordBatchView;
 use ottla_protocol::record::{RecordError, RecordLimits, RecordRef, Records};
 use ottla_protocol::schema_id::Part;
 
-use super::{Gone, KeyOffsets, Place, Search, Status, Trace};
+use super::{FORGET_HEADER, Gone, KeyOffsets, Place, Search, Status, Trace};
 
 /// What some files have of a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Finding {
     pub values: u64,
     pub last_values: KeyOffsets,
-    /// The last tombstones outside transactions.
+    /// The last tombstones with [`FORGET_HEADER`] outside transactions.
     pub tombstones: KeyOffsets,
     /// The largest timestamp of the records of all keys.
     pub newest_ms: i64,
@@ -77,12 +77,13 @@ impl Finding {
             let record = record?;
             let Some(key) = record.key() else { continue };
             let header = id_header(&record);
+            let is_marked = || record.headers().any(|it| it.0 == FORGET_HEADER.as_bytes());
             match (search.keys.iter().position(|it| it == key), record.value()) {
                 (Some(index), Some(_)) if search.is_meant(index, header) => {
                     self.values += 1;
                     raise(&mut self.last_values, index, record.offset.0);
                 }
-                (Some(index), None) if !batch.is_transactional() => {
+                (Some(index), None) if !batch.is_transactional() && is_marked() => {
                     raise(&mut self.tombstones, index, record.offset.0);
                 }
                 (_, Some(_)) if self.doubt.is_none() => {
@@ -128,7 +129,7 @@ mod tests {
 
     fn batch(mut builder: BatchBuilder, key: &[u8]) -> Vec<u8> {
         builder.append(1, Some(key), Some(b"secret"), &[]);
-        builder.append(2, Some(key), None, &[]);
+        builder.append(2, Some(key), None, &[(FORGET_HEADER.as_bytes(), None)]);
         builder.build().unwrap().bytes().to_vec()
     }
 

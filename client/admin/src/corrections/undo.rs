@@ -164,7 +164,8 @@ impl Undo {
         }
         // A repeated request for a plan that has been applied succeeds without any change.
         let report = tally.report();
-        if report.plan != *seen && report.keys > 0 {
+        let is_applied = report.keys == 0 && tally.has_corrected_key;
+        if report.plan != *seen && !is_applied {
             let what = "the undo would now make other changes than its plan has shown";
             return Err(Error::new(Reason::PlanChanged, ErrorKind::Conflict, what)
                 .hint("look at the new plan, and apply that"));

@@ -113,9 +113,6 @@ impl Choice {
         if self.headers.is_empty() && self.filter.is_empty() {
             return Ok(records);
         }
-        // A correction repeats the headers and the fields of another write. Choosing it by those
-        // would bring back what it has undone.
-        let takes_corrections = self.headers.iter().any(|it| it.0 == UNDO_HEADER);
         let mut chosen = none;
         let mut pages = Pages::of(cut, &records);
         while let Some(page) = pages.next(brokers)? {
@@ -128,18 +125,21 @@ impl Choice {
                     let record = record.to_owned();
                     self.passes_filter(Entry { partition, record }, &cut.topic, codec)
                 };
-                let is_correction = record.headers().any(|it| it.0 == UNDO_HEADER.as_bytes())
-                    && Undone::of_record(&record.to_owned()).is_some();
-                if is_correction == takes_corrections
-                    && self.headers.iter().all(has)
-                    && (self.filter.is_empty() || passes()?)
-                {
+                if self.headers.iter().all(has) && (self.filter.is_empty() || passes()?) {
                     chosen[partition as usize].insert(record.offset.0);
                 }
                 Ok(())
             })?;
         }
         Ok(chosen)
+    }
+
+    /// A correction repeats the headers and the fields of another write. Choosing it by those would
+    /// bring back what it has undone, so only [`UNDO_HEADER`] chooses it.
+    pub(super) fn takes_kind_of(&self, version: &Version) -> bool {
+        let takes_corrections = self.headers.iter().any(|it| it.0 == UNDO_HEADER);
+        self.headers.is_empty() && self.filter.is_empty()
+            || Undone::of_record(&version.entry.record).is_some() == takes_corrections
     }
 
     fn passes_filter(

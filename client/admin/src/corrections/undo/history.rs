@@ -34,6 +34,34 @@ pub(super) struct Undone {
     /// headers may return to the same value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     time: Option<i64>,
+    /// Otherwise this has the time of the plan, so that no two corrections have the same header.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    planned: Option<i64>,
+}
+
+/// Finds the records of a key that repeat the [`UNDONE_HEADER`] of an earlier one.
+#[derive(Default)]
+pub(super) struct CopiedHeaders {
+    /// The last record that had the header, and the checksum of that header.
+    last: Option<(RecordPosition, u32)>,
+}
+
+impl CopiedHeaders {
+    /// Removes the header if it is a copy. The records must come by partition and offset.
+    pub(super) fn remove_from(&mut self, version: &mut Version) {
+        let own = version.position();
+        let headers = &mut version.entry.record.headers;
+        let Some((_, Some(json))) = headers.iter().find(|it| it.0 == UNDONE_HEADER) else {
+            return;
+        };
+        let crc = crc32c::crc32c(json);
+        if let Some((last, last_crc)) = self.last.replace((own, crc))
+            && (last.partition, last_crc) == (own.partition, crc)
+            && last < own
+        {
+            headers.retain(|it| it.0 != UNDONE_HEADER);
+        }
+    }
 }
 
 /// Covers the key, the value and the headers that are not an undo's. It tells a correction from the
@@ -99,13 +127,12 @@ impl Undone {
         self.records.capacity() * size_of::<(i32, i64)>()
     }
 
-    pub(super) fn into_json(
-        mut self,
-        fields: &[FieldPath],
-        crc: u32,
-        time: Option<i64>,
-    ) -> Vec<u8> {
-        self.time = time;
+    pub(super) fn set_time(&mut self, time_ms: i64, is_timestamp: bool) {
+        self.time = is_timestamp.then_some(time_ms);
+        self.planned = (!is_timestamp).then_some(time_ms);
+    }
+
+    pub(super) fn into_json(mut self, fields: &[FieldPath], crc: u32) -> Vec<u8> {
         self.crc = crc;
         self.fields = fields.to_vec();
         serde_json::to_vec(&self).unwrap_or_default()

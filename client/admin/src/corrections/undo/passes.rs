@@ -12,7 +12,7 @@ use ottla_state::topic::{Entry, Pages, RecordPosition};
 use ottla_state::{Brokers, Offsets};
 
 use super::choice::Choice;
-use super::history::{self, Role, UNDONE_HEADER, Undone, Write};
+use super::history::{self, CopiedHeaders, Role, UNDONE_HEADER, Undone, Write};
 use super::key_ranges::KeyRanges;
 use super::merge::Side;
 use super::period::Records;
@@ -47,6 +47,8 @@ pub(super) struct Notes {
     pub(super) has_undecodable: bool,
     /// A later write has deleted the key, or retention has.
     pub(super) is_gone: bool,
+    /// A correction follows a chosen write.
+    pub(super) is_corrected: bool,
     undone: Undone,
 }
 
@@ -61,6 +63,7 @@ struct Slot {
     /// The records of either kind of key. They are replayed when all are read.
     buffered: AppendOrder<Version>,
     buffered_bytes: usize,
+    copied_headers: CopiedHeaders,
 }
 
 impl Slot {
@@ -222,7 +225,8 @@ impl Passes<'_> {
                     partition: page.partition,
                     record: record.to_owned(),
                 };
-                let version = Version::of(entry, &cut.topic, codec)?;
+                let mut version = Version::of(entry, &cut.topic, codec)?;
+                slot.copied_headers.remove_from(&mut version);
                 let before = slot.size_bytes();
                 if slot.partitions.is_empty() && !is_repeated {
                     self.replay(slot, version);
@@ -251,7 +255,9 @@ impl Passes<'_> {
         let role = match version.position() {
             position if has(&self.records.initial, position) => Role::Initial,
             _ if is_erasure(&version.entry) => Role::Other,
-            position if has(&self.chosen, position) => Role::Chosen,
+            position if has(&self.chosen, position) && self.choice.takes_kind_of(&version) => {
+                Role::Chosen
+            }
             _ => Role::Other,
         };
         Write {
@@ -270,6 +276,7 @@ impl Passes<'_> {
 
     fn note(&self, notes: &mut Notes, Write { version, role }: &Write, skipped: Skipped) {
         notes.has_undecodable |= version.is_undecodable;
+        notes.is_corrected |= notes.writes > 0 && Undone::of(version).is_some();
         notes.is_gone = version.json.is_none()
             && skipped == Skipped::Nothing
             && (notes.writes > 0
@@ -341,19 +348,18 @@ impl Passes<'_> {
         }
         let topic = &latest.cut.topic;
         plan.correction = slot.replay.finish(self.side, fields, topic, codec);
-        let undone = std::mem::take(&mut plan.notes.undone);
+        let mut undone = std::mem::take(&mut plan.notes.undone);
         if let Some(Ok(record)) = &mut plan.correction.record {
             // With its old timestamp, retention could delete the record immediately.
             record.timestamp_ms = ottla_platform::wall_ms();
-            let time = self.has_create_time.then_some(record.timestamp_ms);
+            undone.set_time(record.timestamp_ms, self.has_create_time);
             let crc = history::checksum(&record.key, &record.value, &record.headers);
             record
                 .headers
                 .retain(|(name, _)| name != UNDONE_HEADER.as_bytes());
-            record.headers.push((
-                UNDONE_HEADER.into(),
-                Some(undone.into_json(fields, crc, time)),
-            ));
+            record
+                .headers
+                .push((UNDONE_HEADER.into(), Some(undone.into_json(fields, crc))));
         }
         let mut only_key = last.entry.clone();
         only_key.record.value = None;

@@ -68,6 +68,8 @@ pub(super) struct Tally {
     undecided: u64,
     undecodable: u64,
     gone: u64,
+    /// An earlier undo has corrected one of the keys.
+    pub(super) has_corrected_key: bool,
 }
 
 impl Tally {
@@ -82,6 +84,7 @@ impl Tally {
         let report = &mut self.report;
         report.writes += plan.notes.writes;
         self.undecodable += u64::from(plan.notes.has_undecodable);
+        self.has_corrected_key |= plan.notes.is_corrected;
         self.gone += u64::from(plan.notes.is_gone);
         for change in &plan.correction.changes {
             if matches!(change.action, Action::Undo | Action::Overwrite) {
