@@ -111,6 +111,16 @@ fn a_write_that_returns_to_the_value_and_headers_of_a_correction_is_no_correctio
 }
 
 #[test]
+fn a_matching_record_that_is_taken_for_a_correction_is_reported() {
+    Shell::new().tells(
+        0,
+        "create t -p 1; put t -H by=shop k=1; put t -H by=job k=0
+        ottla state undo t --from 0:1 -H by=job -y; ottla state undo t --from 0:2 -H by=shop",
+        "match but are not chosen (1 found)",
+    );
+}
+
+#[test]
 fn a_forgotten_key_stays_absent_even_if_it_was_deleted_before() {
     require!(JQ);
     let sh = Shell::new();

@@ -49,6 +49,9 @@ pub(super) struct Notes {
     pub(super) is_gone: bool,
     /// A correction follows a chosen write.
     pub(super) is_corrected: bool,
+    /// The number of corrections that meet the conditions, but are not chosen. An exact copy of a
+    /// correction from before the period cannot be told from these.
+    pub(super) omitted: u64,
     undone: Undone,
 }
 
@@ -276,7 +279,11 @@ impl Passes<'_> {
 
     fn note(&self, notes: &mut Notes, Write { version, role }: &Write, skipped: Skipped) {
         notes.has_undecodable |= version.is_undecodable;
-        notes.is_corrected |= notes.writes > 0 && Undone::of(version).is_some();
+        if Undone::of_record(&version.entry.record).is_some() {
+            notes.is_corrected |= notes.writes > 0;
+            notes.omitted +=
+                u64::from(*role == Role::Other && has(&self.chosen, version.position()));
+        }
         notes.is_gone = version.json.is_none()
             && skipped == Skipped::Nothing
             && (notes.writes > 0

@@ -68,6 +68,7 @@ pub(super) struct Tally {
     undecided: u64,
     undecodable: u64,
     gone: u64,
+    omitted: u64,
     /// An earlier undo has corrected one of the keys.
     pub(super) has_corrected_key: bool,
 }
@@ -85,6 +86,7 @@ impl Tally {
         report.writes += plan.notes.writes;
         self.undecodable += u64::from(plan.notes.has_undecodable);
         self.has_corrected_key |= plan.notes.is_corrected;
+        self.omitted += plan.notes.omitted;
         self.gone += u64::from(plan.notes.is_gone);
         for change in &plan.correction.changes {
             if matches!(change.action, Action::Undo | Action::Overwrite) {
@@ -116,6 +118,10 @@ impl Tally {
         report.plan = format!("{:016x}", self.changes.finish());
         for (count, what) in [
             (self.keyless, "writes without a key cannot be undone"),
+            (
+                self.omitted,
+                "records of earlier undos, or exact copies of them, match but are not chosen",
+            ),
             (
                 self.gone,
                 "keys that have been deleted or have expired since stay absent",
