@@ -7,12 +7,12 @@ pub(crate) mod client;
 mod indexes;
 pub(crate) mod jobs;
 pub(crate) mod keeper;
+mod key_search;
 mod replica;
 #[cfg(test)]
 mod tests;
 mod tiered;
 pub mod tombstones;
-mod traces;
 pub mod views;
 pub(crate) mod workers;
 
@@ -222,8 +222,8 @@ fn by_log(
     tier_wait: TierWait,
     executor: Option<&dyn Executor>,
 ) -> Result<Answer, Refusal> {
-    if let Query::Traces(search) = &query.ask {
-        return traces::answer(states, search, watch).map(|it| Answer::Traces(Box::new(it)));
+    if let Query::KeySearch(search) = &query.ask {
+        return key_search::answer(states, search, watch).map(|it| Answer::KeySearch(Box::new(it)));
     }
     let partition = hosted(states, query)?;
     let client = || {

@@ -71,7 +71,7 @@ fn a_backup_that_was_killed_is_none_and_the_next_ones_copy_only_the_rest() {
 }
 
 #[test]
-fn damage_is_named_and_mended_as_far_as_the_cluster_has_the_records() {
+fn damage_is_named_and_repaired_as_far_as_the_cluster_has_the_records() {
     require!(JQ);
     let script = r#"ottla topic create t -p 1
         for n in {0..5}; do put k$n=v; create; done
@@ -79,7 +79,7 @@ fn damage_is_named_and_mended_as_far_as_the_cluster_has_the_records() {
         sed -i s/k0/kX/ ${o[0]}; rm ${o[1]} ${o[5]}; cp ${o[2]} ${o[3]}; truncate -s -1 ${o[4]}
         says 8 "${o[3]#a/} is swapped" verify
         found | is 't:0-0:damaged t:1-1:missing t:3-3:damaged t:4-4:damaged t:5-5:missing'
-        create; back mended; verify
+        create; back repaired; verify
 
         rm ${o[1]}; put a=6; put b=7; put c=8; ottla topic trim t --before 8 --yes
         says 0 't-0: offsets 6 to 7 were removed before' create

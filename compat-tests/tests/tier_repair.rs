@@ -1,4 +1,4 @@
-//! Tests that the objects are enough: a tier is mended after a loss, and restored without backups.
+//! Tests that the objects suffice: a tier is repaired after a loss, and restored without backups.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::rust_client::{self as client, value_record};
@@ -201,7 +201,7 @@ fn a_leader_rebuilds_its_index_in_an_archive_that_lacks_the_last_uploads() -> Re
 }
 
 #[test]
-fn a_damaged_object_is_mended_from_a_second_archive() -> Result<()> {
+fn a_damaged_object_is_repaired_from_a_second_archive() -> Result<()> {
     let source = Source::start()?;
     source.produce_transactions()?;
     let spare = tempfile::tempdir()?;

@@ -462,7 +462,7 @@ fn verify_reports_what_only_a_tiered_log_needs() -> Result<()> {
         until_true("the old roots go", || Ok(roots().len() == 1))?;
         source.run("backup verify")?;
 
-        // A running leader would mend the damage.
+        // A running leader would repair the damage.
         let Source {
             broker, archive, ..
         } = source;

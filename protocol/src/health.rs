@@ -312,7 +312,7 @@ kinds! {
         "An object of a tiered partition is damaged or missing"
         | "{count} objects of tiered partitions are damaged or missing"
         "put the named objects back into the store, or run `ottla backup repair`, which names \
-         what it cannot mend";
+         what it cannot repair";
     TIER_MISSED_RECORDS "tier_missed_records" Degraded
         "The tier has missed records of 1 partition"
         | "The tier has missed records of {count} partitions"

@@ -1,7 +1,7 @@
 //! The figures of a tiered partition, which a broker reports as JSON in a tagged field and in its
 //! metrics, and the tiers that a restore attaches to a new topic.
 //!
-//! The messages by which `ottla backup repair` makes a leader mend its tier are here too.
+//! The messages by which `ottla backup repair` makes a leader repair its tier are here too.
 
 use std::ops::Range;
 
@@ -79,7 +79,7 @@ pub struct AttachedTier {
     pub oldest_bytes: u64,
 }
 
-/// Asks a leader to check the index and the objects of a tier, and to mend them.
+/// Asks a leader to check the index and the objects of a tier, and to repair them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RepairRequest {
     pub topic_id: TopicId,

@@ -19,12 +19,12 @@ pub mod cluster;
 mod cut;
 mod digest;
 mod error;
+pub mod key_search;
 mod offsets;
 pub mod placement;
 pub mod query;
 mod seen;
 pub mod topic;
-pub mod traces;
 pub mod view_name;
 
 pub use brokers::{Brokers, Replicas, TopicLayout};

@@ -11,8 +11,8 @@ use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use serde::{Deserialize, Serialize};
 
 use crate::archive::{ArchivedCut, MissingCut};
+use crate::key_search::{Report, Search};
 use crate::placement::Placements;
-use crate::traces::{Report, Search};
 use crate::{At, Digest, Offsets, Refusal, StateError};
 
 /// The first version of ListOffsets with tagged fields.
@@ -94,7 +94,8 @@ pub enum Query {
     /// From feature level 1: the transactions that Apache Kafka wrote in this time range.
     Endings(RangeInclusive<i64>),
     /// From feature level 2, for any broker. The topic id and the partition are ignored.
-    Traces(Box<Search>),
+    #[serde(rename = "Traces")]
+    KeySearch(Box<Search>),
 }
 
 impl Query {
@@ -226,7 +227,8 @@ pub enum Answer {
     Endings(Vec<Ending>),
     Times(Vec<Option<i64>>),
     Committed(Committed),
-    Traces(Box<Report>),
+    #[serde(rename = "Traces")]
+    KeySearch(Box<Report>),
     Origins(Vec<Origin>),
 }
 
@@ -480,7 +482,7 @@ impl Answer {
             Answer::Committed(one) => one.records.size_bytes() + one.undecided.size_bytes(),
             Answer::Endings(endings) => size_of_val(&endings[..]),
             Answer::Origins(origins) => size_of_val(&origins[..]),
-            Answer::Traces(it) => size_of_val(&it.traces[..]) + size_of_val(&it.logs[..]),
+            Answer::KeySearch(it) => size_of_val(&it.hits[..]) + size_of_val(&it.logs[..]),
             Answer::Times(times) => size_of_val(&times[..]),
             Answer::Offsets(offsets) => offsets.size_bytes(),
             Answer::Batches(batches) => batches.bytes.len(),

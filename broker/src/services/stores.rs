@@ -1,6 +1,6 @@
 //! The interface through which a broker searches the archive and the tables for a key.
 
-use ottla_state::traces::{Report, Search};
+use ottla_state::key_search::{Report, Search};
 
 pub trait StoreSearch: Send + Sync {
     /// Searches the store of the search's scope, and blocks on it. `is_wanted` cancels the work by

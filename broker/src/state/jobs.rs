@@ -56,7 +56,7 @@ impl Lane {
             | Query::State(.., Want::Committed { .. } | Want::Origins(_))
             | Query::Commits(_)
             | Query::Endings(_)
-            | Query::Traces(_)
+            | Query::KeySearch(_)
             | Query::CutPosition(CutPoint::Stamp(_)) => Lane::Search,
             Query::Torn(..) | Query::Decided(_) => Lane::Cluster,
             _ => Lane::Quick,

@@ -14,10 +14,10 @@ use ottla_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 use ottla_protocol::schema_id::{Part, SchemaId};
-use ottla_state::topic::Entry;
-use ottla_state::traces::{
-    COMPACT_TO_KEY, CompactedLog, FORGET_HEADER, Gone, Place, Search, Trace, sum_ms,
+use ottla_state::key_search::{
+    COMPACT_TO_KEY, CompactedLog, FORGET_HEADER, Gone, Hit, Place, Search, sum_ms,
 };
+use ottla_state::topic::Entry;
 
 use crate::writer::Writer;
 pub use survey::Survey;
@@ -44,13 +44,13 @@ pub struct Plan {
 impl Plan {
     pub fn of(survey: &Survey) -> Plan {
         let mut plan = Plan::default();
-        for (_, trace) in &survey.traces {
-            let Some(partition) = trace.partition else {
+        for (_, hit) in &survey.hits {
+            let Some(partition) = hit.partition else {
                 continue;
             };
-            let logs = || logs_of(survey, trace);
+            let logs = || logs_of(survey, hit);
             let requested_to = logs().map(|it| it.requested_to).max().unwrap_or(0);
-            for (key, lowest) in &trace.needs {
+            for (key, lowest) in &hit.needs {
                 let last = logs().filter_map(|it| it.tombstones.get(key)).max();
                 let end = match last.filter(|it| *it >= lowest) {
                     Some(offset) if *offset < requested_to => continue,
@@ -67,35 +67,33 @@ impl Plan {
     }
 
     /// Whether the values of a place stay unless this plan is applied.
-    pub fn is_needed_for(&self, trace: &Trace) -> bool {
-        matches!(
-            trace.gone,
-            Gone::AfterTombstone(_) | Gone::AfterCompaction(_)
-        ) && self
-            .compactions
-            .keys()
-            .any(|it| trace.partition.is_none_or(|own| own == *it))
+    pub fn is_needed_for(&self, hit: &Hit) -> bool {
+        matches!(hit.gone, Gone::AfterTombstone(_) | Gone::AfterCompaction(_))
+            && self
+                .compactions
+                .keys()
+                .any(|it| hit.partition.is_none_or(|own| own == *it))
     }
 
     /// Returns when the values of a place will be gone, if this plan is applied now.
-    pub fn gone_ms(&self, survey: &Survey, trace: &Trace) -> Option<i64> {
-        self.due_ms(survey, trace)
-            .filter(|_| !self.is_overdue(survey, trace))
+    pub fn gone_ms(&self, survey: &Survey, hit: &Hit) -> Option<i64> {
+        self.due_ms(survey, hit)
+            .filter(|_| !self.is_overdue(survey, hit))
     }
 
     /// Whether a table still has rows that the tombstones should have removed by now.
-    pub fn is_overdue(&self, survey: &Survey, trace: &Trace) -> bool {
-        trace.place == Place::Table
-            && matches!(trace.gone, Gone::AfterTombstone(_))
+    pub fn is_overdue(&self, survey: &Survey, hit: &Hit) -> bool {
+        hit.place == Place::Table
+            && matches!(hit.gone, Gone::AfterTombstone(_))
             && self
-                .due_ms(survey, trace)
+                .due_ms(survey, hit)
                 .is_some_and(|it| it < survey.now_ms())
     }
 
-    fn due_ms(&self, survey: &Survey, trace: &Trace) -> Option<i64> {
+    fn due_ms(&self, survey: &Survey, hit: &Hit) -> Option<i64> {
         let is_new = |log: &CompactedLog| self.compactions.contains_key(&log.partition);
-        let logs = logs_of(survey, trace);
-        let time_ms = match trace.gone {
+        let logs = logs_of(survey, hit);
+        let time_ms = match hit.gone {
             Gone::NoTime => return None,
             Gone::At(time_ms) => time_ms,
             Gone::AfterTombstone(delay_ms) => {
@@ -198,11 +196,11 @@ fn raise(ends: &mut BTreeMap<i32, i64>, partition: i32, end: i64) {
     *known = end.max(*known);
 }
 
-fn logs_of<'a>(survey: &'a Survey, trace: &'a Trace) -> impl Iterator<Item = &'a CompactedLog> {
+fn logs_of<'a>(survey: &'a Survey, hit: &'a Hit) -> impl Iterator<Item = &'a CompactedLog> {
     survey
         .logs
         .iter()
-        .filter(|log| trace.partition.is_none_or(|it| it == log.partition))
+        .filter(|log| hit.partition.is_none_or(|it| it == log.partition))
 }
 
 fn change_list(

@@ -89,8 +89,13 @@ pub const MOVED: &[(&str, &str)] = &[
     ),
     (
         "ottla_archive::keeper::share",
-        "ottla_archive::archiver::share",
+        "ottla_archive::archiver::assignment",
     ),
+    (
+        "ottla_archive::archiver::share",
+        "ottla_archive::archiver::assignment",
+    ),
+    ("ottla_tier::leader::mend", "ottla_tier::leader::repair"),
     (
         "ottla_broker::start::company",
         "ottla_server::start::cluster_peers",

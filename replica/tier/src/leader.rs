@@ -9,11 +9,11 @@ mod copy;
 mod expire;
 mod generation;
 mod lineage;
-mod mend;
 mod merge;
 mod outcomes;
 mod rebuild;
 mod recover;
+mod repair;
 mod sweep;
 mod truncate;
 
@@ -56,7 +56,7 @@ pub(crate) struct Leader<'a> {
     has_checked_mark: bool,
 }
 
-/// What earlier attempts to mend have found out, so that the whole tier is not read again.
+/// What earlier attempts to repair have found out, so that the whole tier is not read again.
 #[derive(Default)]
 pub(crate) struct Attempts {
     /// Identifies the objects that did not fill the gaps.

@@ -21,7 +21,7 @@ use crate::first_check::FirstCheck;
 use crate::garbage::Trash;
 use crate::jobs::{Jobs, TICK};
 use crate::leader::{Leader, Sweep};
-use crate::repairs::Mending;
+use crate::repairs::RepairState;
 use crate::status::{Activity, failure};
 use crate::{PartitionId, Tier, TierError};
 
@@ -50,7 +50,7 @@ struct Upkeep {
     last_sweep_after: Option<Instant>,
     /// The end of the segments that were due for copying in the last round.
     sealed_to: Offset,
-    mending: Mending,
+    repair_state: RepairState,
 }
 
 enum Ended {
@@ -340,7 +340,7 @@ impl Tier {
         let is_new = std::mem::replace(&mut upkeep.led_in, epoch) != epoch;
         if is_new {
             upkeep.has_outcomes = false;
-            upkeep.mending = Mending::default();
+            upkeep.repair_state = RepairState::default();
             upkeep.sweep = None;
             upkeep.next_sweep = None;
             // The requests of the previous leader may still be under way.
@@ -406,7 +406,10 @@ impl Tier {
             leader.create_index().await?;
         }
         let of = partition.key();
-        if self.mend_if_due(of, leader, &mut upkeep.mending).await? {
+        if self
+            .repair_if_due(of, leader, &mut upkeep.repair_state)
+            .await?
+        {
             upkeep.sweep = None;
             upkeep.next_sweep = upkeep.next_sweep.map(|_| self.clock.now());
         }
@@ -469,8 +472,8 @@ impl Tier {
             .note(partition.key(), Activity::Checking, loss, now);
         self.status.note_gaps(partition, &sweep.gaps);
         // After a loss, sweep again soon, so that the problem clears once it has been repaired.
-        upkeep.mending.has_loss = loss.is_some() || !sweep.gaps.is_empty();
-        let rounds = match upkeep.mending.has_loss {
+        upkeep.repair_state.has_loss = loss.is_some() || !sweep.gaps.is_empty();
+        let rounds = match upkeep.repair_state.has_loss {
             true => DELETED_TOPICS_ROUNDS,
             false => SWEEP_ROUNDS,
         };

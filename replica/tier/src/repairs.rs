@@ -1,4 +1,4 @@
-//! Decides when a leader mends its tier: soon after damage has been found, and when
+//! Decides when a leader repairs its tier: soon after damage has been found, and when
 //! `ottla backup repair` asks for it. A request and its result are kept only in memory, so the
 //! command asks again after an election.
 
@@ -11,15 +11,15 @@ use parking_lot::Mutex;
 use crate::leader::{Attempts, Leader};
 use crate::{PartitionId, Tier, TierError};
 
-/// The interval of the attempts to mend known damage, in rounds.
-const MEND_ROUNDS: u32 = 10;
+/// The interval of the attempts to repair known damage, in rounds.
+const REPAIR_ROUNDS: u32 = 10;
 
 /// The last request for each partition that this broker has led.
 pub(crate) type Requests = Mutex<BTreeMap<PartitionId, (RepairRequest, RepairReply)>>;
 
 /// What a leader remembers between its attempts.
 #[derive(Default)]
-pub(crate) struct Mending {
+pub(crate) struct RepairState {
     /// Whether the last sweep has found a lost object or a gap.
     pub(crate) has_loss: bool,
     next: Option<Instant>,
@@ -69,25 +69,26 @@ impl Tier {
     }
 
     /// Returns true if the tier should be swept again, so that health learns of the result.
-    pub(crate) async fn mend_if_due(
+    pub(crate) async fn repair_if_due(
         &self,
         of: PartitionId,
         leader: &mut Leader<'_>,
-        mending: &mut Mending,
+        repair_state: &mut RepairState,
     ) -> Result<bool, TierError> {
         let now = self.clock.now();
         let request = self.running_repair(of);
-        let is_damaged = mending.has_loss || self.status.has_damage(of);
-        let is_due = is_damaged && mending.next.is_none_or(|at| now >= at);
+        let is_damaged = repair_state.has_loss || self.status.has_damage(of);
+        let is_due = is_damaged && repair_state.next.is_none_or(|at| now >= at);
         if !self.standing().may_write() || !is_due && request.is_none() {
             return Ok(false);
         }
-        mending.next = Some(now + self.config().tier.task_interval * MEND_ROUNDS);
-        let read_to = mending.attempts.read_to();
-        let result = Box::pin(leader.mend(request.as_ref(), &mut mending.attempts)).await;
+        repair_state.next = Some(now + self.config().tier.task_interval * REPAIR_ROUNDS);
+        let read_to = repair_state.attempts.read_to();
+        let result =
+            Box::pin(leader.repair_tier(request.as_ref(), &mut repair_state.attempts)).await;
         // A rebuild that gets further goes on in the next round, before a commit outdates its work.
-        if result.is_err() && mending.attempts.read_to() > read_to {
-            mending.next = None;
+        if result.is_err() && repair_state.attempts.read_to() > read_to {
+            repair_state.next = None;
         }
         let mut done = result?;
         if let Some(request) = &request {

@@ -1,12 +1,13 @@
 //! Continuous archiving. Every broker runs four jobs for it, and nothing else ever waits for them.
 //!
 //! The watcher reads the archive (`watcher.rs`), and on one broker also chooses the backup times
-//! and writes the manifests (`manifest_writer.rs`). The second job copies this broker's share of
-//! the partitions (`share.rs`), the third checks their objects (`checker.rs`), and the fourth
+//! and writes the manifests (`manifest_writer.rs`). The second job copies this broker's
+//! partitions (`assignment.rs`), the third checks their objects (`checker.rs`), and the fourth
 //! prunes. Brokers communicate through the store, so a log releases only records that its own
 //! broker has seen in a manifest. If two brokers briefly take the same role, some work is done
 //! twice, which is harmless.
 
+mod assignment;
 mod checker;
 mod coverage;
 mod location;
@@ -14,7 +15,6 @@ mod manifest_writer;
 mod pruner;
 mod receipt;
 mod renewals;
-mod share;
 mod status;
 mod watcher;
 
@@ -32,13 +32,13 @@ use parking_lot::Mutex;
 
 use crate::catalog::repair_command;
 use crate::format::Topic;
+use assignment::{CopyJob, CopyRequest};
 use checker::{Checker, Checks};
 pub(crate) use coverage::facts_for_command;
 pub(crate) use location::FOLDERS;
 pub use location::prepare_location;
 pub(crate) use pruner::PRUNES_PER_RETENTION_PERIOD;
 use pruner::Pruner;
-use share::{CopyJob, CopyRequest};
 use watcher::Watcher;
 
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);

@@ -177,10 +177,10 @@ pub fn repair(
     };
     let known = report.rows.len();
     if let Some(cluster) = cluster.as_deref_mut() {
-        mend_tiers(&sources, cluster, tiered.clone(), request, report)?;
+        repair_tiers(&sources, cluster, tiered.clone(), request, report)?;
     }
-    mend_backups(&sources, cluster, &all, request, report)?;
-    // A leader may also have mended its tier before it was asked.
+    repair_backups(&sources, cluster, &all, request, report)?;
+    // A leader may also have repaired its tier before it was asked.
     if !failures.is_empty() && (report.rows.len() > known || !tiered.is_empty()) {
         failures = failures_of(&catalog, request, &tiered, watcher)?;
     }
@@ -244,7 +244,7 @@ fn failures_of(
     Ok(findings)
 }
 
-fn mend_tiers(
+fn repair_tiers(
     sources: &Sources<'_>,
     cluster: &mut Cluster,
     tiered: Vec<Live>,
@@ -276,7 +276,7 @@ fn mend_tiers(
 }
 
 /// Fills the holes of each topic's last backup, and so those of its generation's earlier ones.
-fn mend_backups(
+fn repair_backups(
     sources: &Sources<'_>,
     mut cluster: Option<&mut Cluster>,
     all: &[Live],

@@ -4,13 +4,13 @@
 //! each service access to its broker, because neither depends on the other.
 
 mod archive;
+mod key_search;
 mod links;
 mod local_broker;
 mod owner;
 mod standing;
 mod stores;
 mod tables;
-mod traces;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -80,7 +80,7 @@ impl Copies {
             schema_registry: None,
             archive: served.map(|served| Arc::new(served) as _),
             tier_store: self.stores.tier(standing),
-            stores: Some(Arc::new(traces::Searcher::new(
+            stores: Some(Arc::new(key_search::Searcher::new(
                 &self.local,
                 &self.stores,
                 &self.schemas,

@@ -96,7 +96,7 @@ impl QueryContext<'_> {
                     "only a transaction coordinator can answer this query".to_owned(),
                 ));
             }
-            Query::ArchivedCut(_) | Query::Traces(_) => return Err(Refusal::NoShortcut),
+            Query::ArchivedCut(_) | Query::KeySearch(_) => return Err(Refusal::NoShortcut),
             Query::State(basis, via, want) => rebuild::answer(self, basis, *via, want)?,
             Query::Snapshots => Answer::Snapshots(snapshots.expire(replica, self.expiry)?),
             Query::TakeSnapshot(basis) => {

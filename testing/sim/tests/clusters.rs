@@ -534,7 +534,7 @@ fn no_record_is_lost_to_lost_disks_a_clone_or_lost_objects() {
         (8, "lost clusters restored"),
         (12, "tiers attached"),
         (20, "records written to a clone"),
-        (24, "losses of objects mended"),
+        (24, "losses of objects repaired"),
         (28, "tiers restored without backups"),
     ];
     in_parallel(mishaps.len() as u64, |number| {

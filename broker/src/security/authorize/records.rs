@@ -215,7 +215,7 @@ fn state(requester: &Requester, as_broker: Right, query: &PartitionQuery) -> Opt
         requester.image.topics.visible_by_id(query.topic_id),
     ) {
         // A search names its topic, which may have been deleted.
-        (Query::Traces(search), _) => search.topic.as_str(),
+        (Query::KeySearch(search), _) => search.topic.as_str(),
         (_, Some(topic)) => &*topic.name,
         (_, None) => {
             let why = "the topic is not in this broker's metadata";
@@ -231,7 +231,7 @@ fn state(requester: &Requester, as_broker: Right, query: &PartitionQuery) -> Opt
         | Query::Endings(_) => (describe, topic),
         Query::Committing(named) => (read, named.as_str()),
         // Listing snapshots requires Read, because the list includes their digests.
-        Query::State(..) | Query::Snapshots | Query::Traces(_) => (read, topic),
+        Query::State(..) | Query::Snapshots | Query::KeySearch(_) => (read, topic),
         Query::TakeSnapshot(_) | Query::DeleteSnapshots => (alter, topic),
     };
     // Brokers may run every read-only state query, because they build views and may fetch every
@@ -241,7 +241,7 @@ fn state(requester: &Requester, as_broker: Right, query: &PartitionQuery) -> Opt
         Query::TakeSnapshot(_) => "take a snapshot of",
         Query::DeleteSnapshots => "delete the snapshots of",
         Query::Snapshots => "list the snapshots of",
-        Query::Traces(_) => "search for a key in the files of",
+        Query::KeySearch(_) => "search for a key in the files of",
         _ => "query the state of",
     };
     let is_allowed = is_broker || requester.has(right, name);

@@ -9,8 +9,8 @@ use ottla_protocol::schema_id::{Part, SchemaId};
 use ottla_registry::bodies::SchemaText;
 use ottla_registry::encoder::Encoder;
 use ottla_schema::Format;
+use ottla_state::key_search::{Hit, Scope, Search, Status};
 use ottla_state::time_text;
-use ottla_state::traces::{Scope, Search, Status, Trace};
 
 use super::read::{decoded, key_encodings};
 use crate::arguments::ClientArgs;
@@ -101,25 +101,25 @@ pub(super) fn run(args: &ForgetArgs, client: &ClientArgs) -> Outcome {
     if args.yes {
         plan.apply(&mut cluster, Producer::new(client.connect()?), &search)?;
     }
-    let lacks_plan = |trace: &Trace| args.check && plan.is_needed_for(trace);
-    let gone_ms = |trace: &Trace| plan.gone_ms(&survey, trace).filter(|_| !lacks_plan(trace));
-    let values = |trace: &Trace| match trace.status {
+    let lacks_plan = |hit: &Hit| args.check && plan.is_needed_for(hit);
+    let gone_ms = |hit: &Hit| plan.gone_ms(&survey, hit).filter(|_| !lacks_plan(hit));
+    let values = |hit: &Hit| match hit.status {
         Status::Has(count) => Some(count),
         _ => None,
     };
     let table = table! {
-        for (broker, trace) in &survey.traces;
-        "place" => trace.place.name(),
+        for (broker, hit) in &survey.hits;
+        "place" => hit.place.name(),
         "broker" => broker,
-        "status" => trace.status.name(),
-        "values" => values(trace),
-        "gone_by" => gone_ms(trace).map(time_text),
-        "waits_for" => match trace {
-            _ if lacks_plan(trace) => "this command with --yes",
-            _ if plan.is_overdue(&survey, trace) => OVERDUE,
-            _ => &trace.note,
+        "status" => hit.status.name(),
+        "values" => values(hit),
+        "gone_by" => gone_ms(hit).map(time_text),
+        "waits_for" => match hit {
+            _ if lacks_plan(hit) => "this command with --yes",
+            _ if plan.is_overdue(&survey, hit) => OVERDUE,
+            _ => &hit.note,
         },
-        "location" => trace.location,
+        "location" => hit.location,
     };
     if !table.is_empty() || !matches!(client.output, OutputFormat::Table) {
         table.print(client.output);
@@ -130,9 +130,9 @@ pub(super) fn run(args: &ForgetArgs, client: &ClientArgs) -> Outcome {
     print_coverage(&survey);
     print_plan(&plan, args.yes);
 
-    let traces = || survey.traces.iter().map(|it| &it.1);
-    let places = |is_meant: &dyn Fn(&Trace) -> bool| {
-        let count = traces().filter(|it| is_meant(it)).count() as u64;
+    let hits = || survey.hits.iter().map(|it| &it.1);
+    let places = |is_meant: &dyn Fn(&Hit) -> bool| {
+        let count = hits().filter(|it| is_meant(it)).count() as u64;
         (count > 0).then(|| counted(count, "place"))
     };
     if let Some(places) = places(&|it| args.check && values(it).is_some()) {
@@ -142,7 +142,7 @@ pub(super) fn run(args: &ForgetArgs, client: &ClientArgs) -> Outcome {
             format!("the key still has a value in {places}"),
         ));
     }
-    let is_unknown = |it: &Trace| {
+    let is_unknown = |it: &Hit| {
         args.check || it.status == Status::NotReached || args.yes && it.status == Status::MayHave
     };
     if let Some(places) = places(&is_unknown) {
@@ -159,7 +159,7 @@ pub(super) fn run(args: &ForgetArgs, client: &ClientArgs) -> Outcome {
             format!("no time is set for the removal from {places}"),
         ));
     }
-    if let Some(time_ms) = traces().filter_map(gone_ms).max().filter(|_| args.yes) {
+    if let Some(time_ms) = hits().filter_map(gone_ms).max().filter(|_| args.yes) {
         notice!(
             "the values will be gone by {}; confirm that with --check",
             time_text(time_ms)

@@ -1,5 +1,5 @@
 //! Asks every broker and every store for the values of a key. One that gives no answer becomes a
-//! trace, so a survey without traces has reached them all.
+//! hit, so a survey without hits has reached them all.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -10,15 +10,15 @@ use ottla_client::state::Remote;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::topic_name;
 use ottla_protocol::types::{BrokerId, TopicId};
-use ottla_state::query::{Answer, PartitionQuery, Query, Reply, Request, Work};
-use ottla_state::traces::{
-    CompactedLog, LEVEL, Place, Report, Scope, Search, Status, Trace, signed_ms,
+use ottla_state::key_search::{
+    CompactedLog, Hit, LEVEL, Place, Report, Scope, Search, Status, signed_ms,
 };
+use ottla_state::query::{Answer, PartitionQuery, Query, Reply, Request, Work};
 use ottla_state::{Brokers, Refusal, StateError};
 
 pub struct Survey {
-    /// Each trace has its broker, unless it is in a store.
-    pub traces: Vec<(Option<i32>, Trace)>,
+    /// Each hit has its broker, unless it is in a store.
+    pub hits: Vec<(Option<i32>, Hit)>,
     /// The brokers and the stores that have answered.
     pub brokers: Vec<i32>,
     pub stores: Vec<Scope>,
@@ -33,7 +33,7 @@ impl Survey {
     pub fn of(cluster: &mut Cluster, search: &Search) -> Outcome<Survey> {
         check(cluster, &search.topic)?;
         let mut survey = Survey {
-            traces: Vec::new(),
+            hits: Vec::new(),
             brokers: Vec::new(),
             stores: Vec::new(),
             logs: Vec::new(),
@@ -52,12 +52,12 @@ impl Survey {
             );
         }
         // A misspelled name must not pass for a topic without the key.
-        if !survey.knows_topic && survey.traces.is_empty() {
+        if !survey.knows_topic && survey.hits.is_empty() {
             let why = "no broker and no store has a value of the key under this name";
             return Err(cluster.unknown_topic(&search.topic).why(why));
         }
         survey
-            .traces
+            .hits
             .sort_by_key(|(broker, it)| (it.place, it.partition, *broker));
         Ok(survey)
     }
@@ -79,7 +79,7 @@ impl Survey {
         let unreached = |id, why: &str| {
             (
                 Some(id),
-                Trace::new(Place::Broker, "", Status::NotReached, why),
+                Hit::new(Place::Broker, "", Status::NotReached, why),
             )
         };
         for &id in &running {
@@ -91,10 +91,10 @@ impl Survey {
                     self.add(Some(id), report);
                 }
                 Err(error) if error.kind == ErrorKind::AccessDenied => return Err(error),
-                Err(error) => self.traces.push(unreached(id, &error.summary())),
+                Err(error) => self.hits.push(unreached(id, &error.summary())),
             }
         }
-        self.traces.extend(
+        self.hits.extend(
             all.difference(&running)
                 .map(|id| unreached(*id, "the broker is down")),
         );
@@ -106,13 +106,13 @@ impl Survey {
         for id in self.brokers.clone() {
             match ask(cluster, id, search) {
                 Ok(mut report) => {
-                    let has = |it: &Trace| matches!(it.status, Status::Has(_));
-                    let mut local = self.traces.iter().map(|it| &it.1);
+                    let has = |it: &Hit| matches!(it.status, Status::Has(_));
+                    let mut local = self.hits.iter().map(|it| &it.1);
                     if local
                         .any(|it| has(it) && [Place::Replica, Place::Window].contains(&it.place))
-                        && !report.traces.iter().any(has)
+                        && !report.hits.iter().any(has)
                     {
-                        report.traces.extend(report.pending.take());
+                        report.hits.extend(report.pending.take());
                     }
                     self.stores.push(search.scope);
                     return self.add(None, report);
@@ -126,16 +126,16 @@ impl Survey {
             Place::Table
         };
         let why = Vec::from_iter(errors).join("; ");
-        self.traces
-            .push((None, Trace::new(place, "", Status::NotReached, why)));
+        self.hits
+            .push((None, Hit::new(place, "", Status::NotReached, why)));
     }
 
     fn add(&mut self, broker: Option<i32>, report: Report) {
         self.knows_topic |= report.knows_topic;
         self.answered_ms = self.answered_ms.max(report.now_ms);
         self.logs.extend(report.logs);
-        self.traces
-            .extend(report.traces.into_iter().map(|it| (broker, it)));
+        self.hits
+            .extend(report.hits.into_iter().map(|it| (broker, it)));
     }
 }
 
@@ -161,7 +161,7 @@ fn ask(cluster: &mut Cluster, broker: i32, search: &Search) -> Outcome<Report> {
     let mut work = Work::New(vec![PartitionQuery {
         topic_id: TopicId::ZERO,
         partition: 0,
-        ask: Query::Traces(Box::new(search.clone())),
+        ask: Query::KeySearch(Box::new(search.clone())),
     }]);
     let answer = loop {
         let request = Request { work, wait_ms: 500 };
@@ -172,8 +172,8 @@ fn ask(cluster: &mut Cluster, broker: i32, search: &Search) -> Outcome<Report> {
         }
     };
     match answer {
-        Some(Ok(Answer::Traces(report))) if report.node_id == broker => Ok(*report),
-        Some(Ok(Answer::Traces(report))) => Err(failed(format!(
+        Some(Ok(Answer::KeySearch(report))) if report.node_id == broker => Ok(*report),
+        Some(Ok(Answer::KeySearch(report))) => Err(failed(format!(
             "broker {} answers at its address",
             report.node_id
         ))),

@@ -17,7 +17,7 @@ use ottla_store::owner::Branch;
 
 use super::copy::unlisted;
 use super::lineage::Lineage;
-use super::mend::{Candidates, Survey, overlap};
+use super::repair::{Candidates, Survey, overlap};
 use super::{Edit, Leader};
 use crate::TierError;
 use crate::garbage::Garbage;

@@ -13,7 +13,7 @@ use ottla_storage::archive::{IndexName, Kind, Name, folder, index_folder};
 
 use super::Leader;
 use super::copy::unlisted;
-use super::mend::overlap;
+use super::repair::overlap;
 use crate::TierError;
 use crate::garbage::Garbage;
 use crate::index::{Entry, Root};

@@ -197,8 +197,8 @@ impl Checker {
         }
         let holes = holes(&parts);
         let Some(first) = holes.iter().find(|hole| is_needed(hole)).cloned() else {
-            if let Some(mended) = self.damaged.remove(&subject.id()) {
-                mended.reporter.succeeded();
+            if let Some(repaired) = self.damaged.remove(&subject.id()) {
+                repaired.reporter.succeeded();
             }
             return Ok(requests);
         };

@@ -10,11 +10,11 @@ use ottla_service::{Context, CopyKind, Failure, Job, JobHandle, Next, Reporter};
 use ottla_store::Marker;
 use ottla_store::owner::{Branch, Standing};
 
+use super::assignment::CopyRequest;
 use super::coverage::Coverage;
 use super::location::{ArchiveLocation, BackupMarker, Initializer};
 use super::manifest_writer::{ManifestWriter, Poll};
 use super::receipt;
-use super::share::CopyRequest;
 use super::status::Status;
 use super::{POLL_INTERVAL_MIN, Shared, View, failure};
 use crate::format::{Manifest, left_out};

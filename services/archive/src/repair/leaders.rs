@@ -1,4 +1,4 @@
-//! Asks the leaders of tiered partitions to mend their tiers, and waits for them.
+//! Asks the leaders of tiered partitions to repair their tiers, and waits for them.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

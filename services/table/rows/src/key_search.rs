@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::record::{RecordLimits, Records};
-use ottla_state::traces::{Finding, Search};
+use ottla_state::key_search::{Finding, Search};
 use parquet::file::reader::{FileReader as _, SerializedFileReader};
 use parquet::record::{Field, Row};
 use parquet::schema::types::Type;

@@ -241,7 +241,7 @@ impl<'a> Mapper<'a> {
             return Ok(Mapped::Misfit(why));
         }
         let place = (!fields.is_empty())
-            .then(|| self.place(input, contents, fields, event.as_ref()))
+            .then(|| self.find_or_add_version(input, contents, fields, event.as_ref()))
             .flatten();
         let mapping = place.map(|it| Arc::clone(&self.versions.mappings[it.0][it.1]));
         let mapping = mapping.as_deref();

@@ -138,7 +138,7 @@ impl<'a> Scanner<'a> {
             }
             mapper.follow_inferred(fields);
             let place = (!fields.is_empty())
-                .then(|| mapper.place(input, [&key, &value], fields, Some(&event)));
+                .then(|| mapper.find_or_add_version(input, [&key, &value], fields, Some(&event)));
             needs_row = event.operation != Operation::Other;
             // A key that refers to an unknown schema has its own report.
             if let Some(bytes) = input

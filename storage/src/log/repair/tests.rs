@@ -54,7 +54,7 @@ fn check(disk: &MemoryDisk, end: Offset) -> PartitionCheck {
     check_partition(disk, "t-0", expected(end), &mut |_| {}).unwrap()
 }
 
-fn mend(
+fn check_and_repair(
     disk: &MemoryDisk,
     end: Offset,
     on_damage: OnDamage,
@@ -82,7 +82,7 @@ fn a_sealing_repair_cuts_zeros_off_and_any_other_leaves_them_to_the_start() {
     for (log, len) in logs(&disk).iter().zip(&longer) {
         disk.open(log).unwrap().truncate(*len).unwrap();
     }
-    mend(&disk, end, OnDamage::Refuse, false).unwrap();
+    check_and_repair(&disk, end, OnDamage::Refuse, false).unwrap();
     assert_eq!(lens(&disk), longer);
     let sound = check(&disk, end);
     let options = |dry_run| RepairOptions {
@@ -170,9 +170,9 @@ fn damage_is_left_alone_until_somebody_says_what_to_do() {
         .iter()
         .map(|log| read_file(&disk, log, 1 << 20))
         .collect();
-    let refused = mend(&disk, end, OnDamage::Refuse, false);
+    let refused = check_and_repair(&disk, end, OnDamage::Refuse, false);
     assert!(matches!(refused, Err(RepairError::Choice(_))));
-    let dry = mend(&disk, end, OnDamage::Skip, true).unwrap();
+    let dry = check_and_repair(&disk, end, OnDamage::Skip, true).unwrap();
     assert!(dry.steps.iter().any(|step| step.kept.is_some()), "{dry:?}");
     let after: Vec<_> = logs(&disk)
         .iter()
@@ -187,7 +187,7 @@ fn damage_is_left_alone_until_somebody_says_what_to_do() {
 fn skipping_keeps_every_offset_and_everything_that_can_be_read() {
     let (disk, end) = written();
     let lost = damage(&disk);
-    let repaired = mend(&disk, end, OnDamage::Skip, false).unwrap();
+    let repaired = check_and_repair(&disk, end, OnDamage::Skip, false).unwrap();
     assert_eq!(repaired.end_offset, end);
     assert_eq!(check(&disk, end).findings, []);
     let found = served(&disk, end, Offset::ZERO);
@@ -217,7 +217,7 @@ fn truncating_ends_the_log_before_the_damage_and_keeps_the_rest_aside() {
         .iter()
         .map(|log| disk.open(log).unwrap().len_bytes().unwrap())
         .sum();
-    let repaired = mend(&disk, end, OnDamage::Truncate, false).unwrap();
+    let repaired = check_and_repair(&disk, end, OnDamage::Truncate, false).unwrap();
     assert_eq!(repaired.end_offset, lost[0].0);
     let found = served(&disk, repaired.end_offset, Offset::ZERO);
     assert_eq!(found.last().unwrap().1 + 1, lost[0].0.0);
@@ -236,7 +236,7 @@ fn truncating_ends_the_log_before_the_damage_and_keeps_the_rest_aside() {
 fn a_missing_segment_becomes_an_empty_batch() {
     let (disk, end) = written();
     disk.remove(&logs(&disk)[1]).unwrap();
-    let repaired = mend(&disk, end, OnDamage::Skip, false).unwrap();
+    let repaired = check_and_repair(&disk, end, OnDamage::Skip, false).unwrap();
     assert_eq!(repaired.end_offset, end);
     let found = served(&disk, end, Offset::ZERO);
     assert!(
@@ -259,7 +259,7 @@ fn derived_files_are_written_anew_as_they_were() {
         let good = read_file(&disk, &file, 1 << 20).unwrap();
         disk.corrupt(&file, 5, &[good[5] ^ 3]).unwrap();
         assert_ne!(check(&disk, end).findings, [], "{file}");
-        mend(&disk, end, OnDamage::Refuse, false).unwrap();
+        check_and_repair(&disk, end, OnDamage::Refuse, false).unwrap();
         assert_eq!(check(&disk, end).findings, [], "{file}");
         if !file.ends_with(".snapshot") {
             assert_eq!(read_file(&disk, &file, 1 << 20).unwrap(), good, "{file}");
@@ -274,17 +274,17 @@ fn a_crash_at_any_point_of_a_repair_can_be_repaired_again() {
         let (whole, end) = written();
         let lost = damage(&whole);
         let before = whole.operations();
-        mend(&whole, end, choice, false).unwrap();
+        check_and_repair(&whole, end, choice, false).unwrap();
         for halted in 0..whole.operations() - before {
             let (disk, end) = written();
             damage(&disk);
             disk.halt_after(halted);
-            let _ = mend(&disk, end, choice, false);
+            let _ = check_and_repair(&disk, end, choice, false);
             disk.crash(match halted % 2 {
                 0 => Crash::PowerLossOfAllUnsynced,
                 _ => Crash::PowerLoss { seed: halted },
             });
-            let repaired = mend(&disk, end, choice, false).unwrap();
+            let repaired = check_and_repair(&disk, end, choice, false).unwrap();
             let wanted = match choice {
                 OnDamage::Truncate => lost[0].0,
                 _ => end,
@@ -306,7 +306,7 @@ fn a_crash_at_any_point_of_a_repair_can_be_repaired_again() {
 fn no_state_from_before_a_repair_of_records_counts_as_exact() {
     let (disk, end) = written();
     damage(&disk);
-    mend(&disk, end, OnDamage::Skip, false).unwrap();
+    check_and_repair(&disk, end, OnDamage::Skip, false).unwrap();
     let open = OpenLog {
         recovery_point: end,
         log_start_offset: Offset::ZERO,

@@ -65,7 +65,7 @@ impl Mapper<'_> {
 
     /// Returns the place of the version that gives a record its columns, and adds that version if
     /// it is new. An inferred record has none.
-    pub(crate) fn place(
+    pub(crate) fn find_or_add_version(
         &mut self,
         input: &Input<'_>,
         contents: [&Content; 2],

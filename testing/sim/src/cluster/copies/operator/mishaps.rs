@@ -34,7 +34,7 @@ impl Operator {
         match mishap {
             Mishap::LostDisks { attaches } => self.recover_from_lost_disks(attaches),
             Mishap::ClonedDisks => self.outlast_clone(),
-            Mishap::LostObjects => self.mend_lost_objects(),
+            Mishap::LostObjects => self.repair_lost_objects(),
             Mishap::NoBackups => self.restore_tier(),
         }
     }

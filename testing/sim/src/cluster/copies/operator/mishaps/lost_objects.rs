@@ -1,5 +1,5 @@
 //! The archive loses objects of each kind in turn. The brokers' background check or `backup repair`
-//! must mend it, so that every record can be read and restored again.
+//! must repair it, so that every record can be read and restored again.
 
 use ottla_archive::catalog::Catalog;
 use ottla_archive::repair::{Report, Request, repair};
@@ -24,7 +24,7 @@ enum Lost {
 }
 
 impl Operator {
-    pub(super) fn mend_lost_objects(&mut self) -> Verdict {
+    pub(super) fn repair_lost_objects(&mut self) -> Verdict {
         let mut all = [
             Lost::RecordsOfBackup,
             Lost::RecordsOfTier,
@@ -44,7 +44,7 @@ impl Operator {
             }
             self.produce_for_a_while()?;
             self.check_all_copies()?;
-            self.shared.count("losses of objects mended", 1);
+            self.shared.count("losses of objects repaired", 1);
         }
         Ok(())
     }

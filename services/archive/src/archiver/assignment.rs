@@ -1,4 +1,4 @@
-//! Copies this broker's share of the partitions. Decides when each partition is copied, up to which
+//! Copies this broker's assigned partitions. Decides when each partition is copied, up to which
 //! offset, and from which replica.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,11 +35,11 @@ pub(super) struct CopyRequest {
 /// Takes a step whenever the watcher has left a request.
 pub(super) struct CopyJob {
     shared: Arc<Shared>,
-    share: Option<Share>,
+    assignment: Option<Assignment>,
 }
 
 /// The copier's cached knowledge of the store. It is discarded whenever the store fails.
-struct Share {
+struct Assignment {
     location: Arc<ArchiveLocation>,
     copier: Copier,
     /// The offset up to which each partition is copied, and since when.
@@ -61,7 +61,7 @@ impl CopyJob {
         let shared = Arc::clone(shared);
         CopyJob {
             shared,
-            share: None,
+            assignment: None,
         }
     }
 }
@@ -73,17 +73,17 @@ impl Job for CopyJob {
         let Some((request, view)) = request.and_then(|it| Some((it, shared.host.view()?))) else {
             return Ok(Next::Idle(Duration::MAX));
         };
-        let fits = |one: &Share| Arc::ptr_eq(&one.location, &request.location);
-        let new = || Share::new(&request.location);
-        let mut share = self.share.take().filter(fits).unwrap_or_else(new);
-        let outcome = match share.due(shared, &view, &request) {
-            None if share.is_behind => Ok(Next::Idle(Duration::MAX)),
+        let fits = |one: &Assignment| Arc::ptr_eq(&one.location, &request.location);
+        let new = || Assignment::new(&request.location);
+        let mut assignment = self.assignment.take().filter(fits).unwrap_or_else(new);
+        let outcome = match assignment.due(shared, &view, &request) {
+            None if assignment.is_behind => Ok(Next::Idle(Duration::MAX)),
             None => Ok(Next::Succeeded(Duration::MAX)),
             Some(tasks) => {
-                share.copier.set_rate(view.max_bytes_per_second);
-                share.copier.set_memory(view.memory_bytes);
-                let copied = share.copy(shared, &tasks, context).and_then(|error| {
-                    share.write_receipt(&view, &request)?;
+                assignment.copier.set_rate(view.max_bytes_per_second);
+                assignment.copier.set_memory(view.memory_bytes);
+                let copied = assignment.copy(shared, &tasks, context).and_then(|error| {
+                    assignment.write_receipt(&view, &request)?;
                     Ok(error)
                 });
                 if copied.as_ref().is_err_and(is_left_to_watcher) {
@@ -93,14 +93,14 @@ impl Job for CopyJob {
                 error.map_or(Ok(Next::Succeeded(Duration::MAX)), Err)
             }
         };
-        self.share = Some(share);
+        self.assignment = Some(assignment);
         outcome.map_err(|error| failure(error, &shared.store, &view))
     }
 }
 
-impl Share {
-    fn new(location: &Arc<ArchiveLocation>) -> Share {
-        Share {
+impl Assignment {
+    fn new(location: &Arc<ArchiveLocation>) -> Assignment {
+        Assignment {
             copier: Copier::new(location.catalog.clone(), None),
             location: Arc::clone(location),
             stored: BTreeMap::new(),
@@ -365,7 +365,7 @@ mod tests {
             partitions: vec![placement],
             ..View::default()
         };
-        let mut share = Share::new(&location);
+        let mut assignment = Assignment::new(&location);
         let is_due = |(backup_ms, left_out): (i64, &str)| {
             let request = CopyRequest {
                 location: Arc::clone(&location),
@@ -375,8 +375,8 @@ mod tests {
                 left_out: [left_out.to_owned()].into(),
                 continued: None,
             };
-            share.stored.insert(id, (10, now()));
-            share.due(&shared, &view, &request).is_some()
+            assignment.stored.insert(id, (10, now()));
+            assignment.due(&shared, &view, &request).is_some()
         };
         let found = [(1, "other"), (2, "t"), (2, "t"), (3, "t")].map(is_due);
         assert_eq!(found, [false, true, false, true]);

@@ -4,7 +4,7 @@ use std::io;
 
 use ottla_protocol::batch::{BatchHeader, RecordBatchView};
 use ottla_protocol::record::RecordLimits;
-use ottla_state::traces::{Finding, Search};
+use ottla_state::key_search::{Finding, Search};
 use ottla_storage::disk::Disk;
 use ottla_storage::journal::{self, Record};
 

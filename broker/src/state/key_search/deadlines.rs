@@ -8,8 +8,8 @@ use ottla_controller::MetadataImage;
 use ottla_replica::assignments::topic_config;
 use ottla_replica::log_dirs::LogDir;
 use ottla_replica::partition::Watermarks;
-use ottla_state::traces::{
-    CompactedLog, Finding, Gone, Place, Report, Status, Trace, signed_ms, sum_ms,
+use ottla_state::key_search::{
+    CompactedLog, Finding, Gone, Hit, Place, Report, Status, signed_ms, sum_ms,
 };
 use ottla_storage::disk::parent;
 use ottla_storage::layout::SegmentFile;
@@ -71,8 +71,8 @@ impl<'a> Deadlines<'a> {
                 let note = "the replica is offline, or is still copying older records";
                 let location = format!("{name}-{}", key.1);
                 report
-                    .traces
-                    .push(Trace::new(Place::Replica, &location, Status::MayHave, note));
+                    .hits
+                    .push(Hit::new(Place::Replica, &location, Status::MayHave, note));
             }
             replicas.extend(replica.map(|it| (key.1, it)));
         }
@@ -110,19 +110,19 @@ impl<'a> Deadlines<'a> {
             let finding = total(&files);
             let (place, gone, note) = self.removal(kind, &files);
             let location = format!("{}/{shown}", dirs[dir].path);
-            for mut trace in finding.traces(place, &location, gone, &note) {
+            for mut hit in finding.hits(place, &location, gone, &note) {
                 if let Kind::Segment(index) | Kind::Unfinished(index) | Kind::Snapshot(index) = kind
                 {
-                    trace.partition = Some(index);
+                    hit.partition = Some(index);
                 }
                 if let Kind::Segment(index) = kind
                     && let Some(replica) = self.replicas.get(&index).filter(|_| is_compacted)
                 {
                     // Compaction uses no tombstone below these offsets.
-                    trace.needs =
+                    hit.needs =
                         finding.needs(replica.compacted_to.max(replica.marks.log_start_offset.0));
                 }
-                report.traces.push(trace);
+                report.hits.push(hit);
             }
         }
     }

@@ -7,7 +7,7 @@ use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_protocol::record::RecordLimits;
 use ottla_protocol::types::TopicId;
 use ottla_state::StateError;
-use ottla_state::traces::{Finding, Gone, Place, Report, Search, Status, Trace, sum_ms};
+use ottla_state::key_search::{Finding, Gone, Hit, Place, Report, Search, Status, sum_ms};
 use ottla_storage::archive::{Kind, Name, RECORDS_FOLDER, SIZE_BYTES_MAX, folder, topic_of_object};
 use ottla_store::owner::Branch;
 use ottla_store::{PARTIAL_FOLDER, Store};
@@ -65,8 +65,8 @@ impl ArchiveSearch<'_> {
         let mut report = Report::default();
         if let Some(topic) = self.existing.filter(|it| it.is_archived || it.is_tiered) {
             let (gone, note) = self.removal(topic, ottla_platform::wall_ms());
-            let trace = Trace::new(place_of(Some(topic)), store.url(), Status::WillGet, note);
-            report.pending = Some(Trace { gone, ..trace });
+            let hit = Hit::new(place_of(Some(topic)), store.url(), Status::WillGet, note);
+            report.pending = Some(Hit { gone, ..hit });
         }
         let catalog = match Catalog::open(store.clone()) {
             Err(error) if error.reason == Reason::NoArchive => return Ok(report),
@@ -84,8 +84,8 @@ impl ArchiveSearch<'_> {
                 let location = format!("{}/{PARTIAL_FOLDER}/{name}", store.url());
                 let note = "a write has not finished; remove the file if it stays";
                 report
-                    .traces
-                    .push(Trace::new(Place::Archive, &location, Status::MayHave, note));
+                    .hits
+                    .push(Hit::new(Place::Archive, &location, Status::MayHave, note));
             }
         }
         let newest = catalog.last_intact(i64::MAX)?;
@@ -97,12 +97,9 @@ impl ArchiveSearch<'_> {
             let partitions = store.list(&format!("{RECORDS_FOLDER}/{}", id.0), None)?;
             for partition in partitions.iter().filter_map(|it| it.parse().ok()) {
                 for objects in self.read(store, (id, partition))?.values() {
-                    report.traces.extend(self.traces(
-                        &catalog,
-                        &newest,
-                        (id, partition),
-                        objects,
-                    )?);
+                    report
+                        .hits
+                        .extend(self.hits(&catalog, &newest, (id, partition), objects)?);
                 }
             }
         }
@@ -160,13 +157,13 @@ impl ArchiveSearch<'_> {
         ))
     }
 
-    fn traces(
+    fn hits(
         &self,
         catalog: &Catalog,
         newest: &Manifest,
         of: (TopicId, i32),
         objects: &Objects,
-    ) -> Outcome<Vec<Trace>> {
+    ) -> Outcome<Vec<Hit>> {
         let finding = &objects.finding;
         let location = format!("{}/{}", catalog.url(), folder(of));
         let existing = self.existing.filter(|it| it.id == of.0);
@@ -194,14 +191,14 @@ impl ArchiveSearch<'_> {
                 _ => self.removal(topic, finding.newest_ms),
             },
         };
-        let mut traces = finding.traces(place_of(existing), &location, gone, note);
-        if let Some((trace, topic)) = traces.first_mut().zip(existing) {
-            trace.partition = Some(of.1);
+        let mut hits = finding.hits(place_of(existing), &location, gone, note);
+        if let Some((hit, topic)) = hits.first_mut().zip(existing) {
+            hit.partition = Some(of.1);
             if topic.is_compacted && topic.is_archived && is_own_branch && is_needed {
-                trace.needs = finding.needs(last.base.forced_to);
+                hit.needs = finding.needs(last.base.forced_to);
             }
         }
-        Ok(traces)
+        Ok(hits)
     }
 
     /// Returns how long an object stays after the first backup that does not need it.

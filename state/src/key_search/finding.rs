@@ -4,7 +4,7 @@ use ottla_protocol::batch::RecordBatchView;
 use ottla_protocol::record::{RecordError, RecordLimits, RecordRef, Records};
 use ottla_protocol::schema_id::Part;
 
-use super::{FORGET_HEADER, Gone, KeyOffsets, Place, Search, Status, Trace};
+use super::{FORGET_HEADER, Gone, Hit, KeyOffsets, Place, Search, Status};
 
 /// What some files have of a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -102,16 +102,16 @@ impl Finding {
             .collect()
     }
 
-    /// Returns a trace of the values, if there are any, and then one of the doubt.
-    pub fn traces(&self, place: Place, location: &str, gone: Gone, note: &str) -> Vec<Trace> {
-        let has = (self.values > 0).then(|| Trace {
+    /// Returns a hit for the values, if there are any, and another if the search was incomplete.
+    pub fn hits(&self, place: Place, location: &str, gone: Gone, note: &str) -> Vec<Hit> {
+        let has = (self.values > 0).then(|| Hit {
             gone,
-            ..Trace::new(place, location, Status::Has(self.values), note)
+            ..Hit::new(place, location, Status::Has(self.values), note)
         });
         let doubt = self
             .doubt
             .iter()
-            .map(|why| Trace::new(place, location, Status::MayHave, why));
+            .map(|why| Hit::new(place, location, Status::MayHave, why));
         has.into_iter().chain(doubt).collect()
     }
 }

@@ -1,4 +1,4 @@
-//! Mends a tier from whatever the store and the local log still have. The objects are the truth:
+//! Repairs a tier from whatever the store and the local log still have. The objects are the truth:
 //! an entry whose object is lost gets a copy of the same records from other objects, and an index
 //! that is lost or has gaps is built again (`rebuild.rs`).
 //!
@@ -105,8 +105,8 @@ pub(super) fn size_bytes(pieces: &[Piece]) -> u64 {
 }
 
 impl Leader<'_> {
-    /// Mends what can be mended. Only with a request does the result list all lost offsets.
-    pub(crate) async fn mend(
+    /// Repairs what can be repaired. Only with a request does the result list all lost offsets.
+    pub(crate) async fn repair_tier(
         &mut self,
         request: Option<&RepairRequest>,
         attempts: &mut Attempts,

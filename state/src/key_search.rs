@@ -60,7 +60,8 @@ pub struct Report {
     pub now_ms: i64,
     /// Whether the topic exists, or the searched place knows an earlier one of its name.
     pub knows_topic: bool,
-    pub traces: Vec<Trace>,
+    #[serde(rename = "traces")]
+    pub hits: Vec<Hit>,
     /// All brokers of the cluster, also those that are down.
     pub brokers: BTreeSet<i32>,
     /// The stores that this broker or its cluster has.
@@ -68,7 +69,7 @@ pub struct Report {
     /// This broker's replicas, if the topic is compacted.
     pub logs: Vec<CompactedLog>,
     /// For a store that copies the topic: what becomes of the values that it has yet to get.
-    pub pending: Option<Trace>,
+    pub pending: Option<Hit>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -87,7 +88,7 @@ pub struct CompactedLog {
 
 /// A place that has a value of the key, or is not known to have none.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Trace {
+pub struct Hit {
     pub place: Place,
     pub location: String,
     /// The partition of the existing topic, if the place belongs to one.
@@ -137,9 +138,9 @@ pub enum Gone {
     NoTime,
 }
 
-impl Trace {
-    pub fn new(place: Place, location: &str, status: Status, note: impl ToString) -> Trace {
-        Trace {
+impl Hit {
+    pub fn new(place: Place, location: &str, status: Status, note: impl ToString) -> Hit {
+        Hit {
             place,
             location: location.to_owned(),
             partition: None,

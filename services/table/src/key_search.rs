@@ -8,7 +8,9 @@ use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_protocol::types::TopicId;
 use ottla_rows::{KeySearch, Schemas};
 use ottla_state::StateError;
-use ottla_state::traces::{Finding, Gone, Place, Report, Search, Status, Trace, signed_ms, sum_ms};
+use ottla_state::key_search::{
+    Finding, Gone, Hit, Place, Report, Search, Status, signed_ms, sum_ms,
+};
 use ottla_store::PARTIAL_FOLDER;
 
 use crate::committer::sweep_interval;
@@ -69,8 +71,8 @@ pub fn search(
     let mut report = Report::default();
     if let Some(table) = maintained.filter(|it| it.is_log) {
         let (gone, note) = table.removal(ottla_platform::wall_ms());
-        let trace = Trace::new(Place::Table, &tables.location, Status::WillGet, note);
-        report.pending = Some(Trace { gone, ..trace });
+        let hit = Hit::new(Place::Table, &tables.location, Status::WillGet, note);
+        report.pending = Some(Hit { gone, ..hit });
     }
     let ids = Vec::from_iter(tables.folders()?.iter().filter_map(|folder| {
         let id = TopicId::parse(folder.get(folder.len().checked_sub(ID_CHARACTERS)?..)?)?;
@@ -84,8 +86,8 @@ pub fn search(
         let location = format!("{}/{PARTIAL_FOLDER}/{name}", tables.location);
         let note = "a write has not finished; remove the file if it stays";
         report
-            .traces
-            .push(Trace::new(Place::Table, &location, Status::MayHave, note));
+            .hits
+            .push(Hit::new(Place::Table, &location, Status::MayHave, note));
     }
     let keys = KeySearch::new(search, schemas).map_err(unconvertible)?;
     for id in ids {
@@ -112,8 +114,8 @@ pub fn search(
             Some(table) => table.removal(finding.newest_ms),
         };
         report
-            .traces
-            .extend(finding.traces(Place::Table, &store.folder_location(), gone, note));
+            .hits
+            .extend(finding.hits(Place::Table, &store.folder_location(), gone, note));
     }
     Ok(report)
 }

@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use ottla_archive::traces::{ArchiveSearch, ExistingTopic};
+use ottla_archive::key_search::{ArchiveSearch, ExistingTopic};
 use ottla_broker::services::stores::StoreSearch;
 use ottla_client::error::{Error, Outcome};
 use ottla_config::{Config, TopicConfig};
 use ottla_replica::assignments::topic_config;
-use ottla_state::traces::{Report, Scope, Search, signed_ms, sum_ms};
+use ottla_state::key_search::{Report, Scope, Search, signed_ms, sum_ms};
 use ottla_store::{Marker, MarkerKind, Store, Threads};
 use ottla_table::Tables;
-use ottla_table::traces::MaintainedTable;
+use ottla_table::key_search::MaintainedTable;
 
 use crate::local_broker::LocalBroker;
 use crate::standing::standing;
@@ -107,7 +107,7 @@ impl StoreSearch for Searcher {
             let mut schemas = (self.schemas)(name, None);
             let marker = config.table.id.as_deref().map(Marker::tables);
             in_marked(tables.store(), marker.as_ref(), || {
-                ottla_table::traces::search(
+                ottla_table::key_search::search(
                     tables,
                     search,
                     maintained.as_ref(),

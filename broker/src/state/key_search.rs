@@ -1,4 +1,4 @@
-//! Answers a search for the stored values of a key; see [`ottla_state::traces`].
+//! Answers a search for the stored values of a key; see [`ottla_state::key_search`].
 
 mod deadlines;
 mod files;
@@ -13,8 +13,8 @@ use ottla_controller::{MetadataImage, Service};
 use ottla_replica::cleaner::YieldPolicy;
 use ottla_replica::log_dirs::LogDir;
 use ottla_state::Refusal;
-use ottla_state::traces::{
-    ENCODINGS_MAX, Finding, Gone, LEVEL, Place, Report, Scope, Search, Status, Trace,
+use ottla_state::key_search::{
+    ENCODINGS_MAX, Finding, Gone, Hit, LEVEL, Place, Report, Scope, Search, Status,
 };
 use ottla_storage::journal;
 
@@ -70,12 +70,11 @@ fn on_disks(
             return Err(io::Error::other(format!("{} does not respond", dir.path)));
         }
         match dir.failure() {
-            Some(why) => report.traces.push(Trace::new(
-                Place::Broker,
-                &dir.path,
-                Status::NotReached,
-                why,
-            )),
+            Some(why) => {
+                report
+                    .hits
+                    .push(Hit::new(Place::Broker, &dir.path, Status::NotReached, why))
+            }
             None => dirs.push(Arc::clone(dir)),
         }
     }
@@ -106,7 +105,7 @@ fn on_disks(
         let is_dropped = || search.drops_unused && dirs[file.dir].disk.remove(&file.path).is_ok();
         if !finding.is_clean() && !is_dropped() {
             let location = format!("{}/{}", dirs[file.dir].path, file.path);
-            report.traces.extend(finding.traces(
+            report.hits.extend(finding.hits(
                 Place::TierCache,
                 &location,
                 Gone::AfterTombstone(0),
@@ -118,7 +117,7 @@ fn on_disks(
     // A journal gets its records after their log, so it is searched last.
     for dir in &dirs {
         let finding = in_journal(&reader, dir)?;
-        report.traces.extend(finding.traces(
+        report.hits.extend(finding.hits(
             Place::Journal,
             &dir.path,
             Gone::AfterTombstone(0),
