@@ -25,6 +25,16 @@ impl Page {
         &self,
         mut visit: impl FnMut(&RecordRef<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
+        let mut result = Ok(());
+        self.each_while(&mut |record| {
+            result = visit(record);
+            result.is_ok()
+        })?;
+        result
+    }
+
+    /// This is not generic, so that the decoder is compiled once and not for each caller.
+    fn each_while(&self, visit: &mut dyn FnMut(&RecordRef<'_>) -> bool) -> Result<(), StateError> {
         let mut rest = &self.batches[..];
         while !rest.is_empty() {
             let batch = RecordBatchView::parse(rest).map_err(StateError::garbled)?;
@@ -32,7 +42,9 @@ impl Page {
             let mut records =
                 Records::open(batch, RecordLimits::default()).map_err(StateError::garbled)?;
             while let Some(record) = records.next_ref() {
-                visit(&record.map_err(StateError::garbled)?)?;
+                if !visit(&record.map_err(StateError::garbled)?) {
+                    return Ok(());
+                }
             }
         }
         Ok(())
