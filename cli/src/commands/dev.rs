@@ -253,12 +253,19 @@ fn print_banner(Node { running, http, .. }: &Node, storage: Storage, ready_ms: u
         ));
     }
     name_registry(http.registry_urls());
+    name_build();
     let client = client_command(&addresses);
     log_notice(&format!(
         "  Try:     echo hello | {client} produce greetings"
     ));
     log_notice(&format!("           {client} consume greetings -n 1"));
     log_notice("  Ctrl-C stops it cleanly");
+}
+
+fn name_build() {
+    if cfg!(debug_assertions) {
+        log_notice("  Build    for development, and slow; to measure, use scripts/run --release");
+    }
 }
 
 fn name_registry(urls: &[String]) {

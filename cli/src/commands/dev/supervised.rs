@@ -15,7 +15,7 @@ use super::cluster::Cluster;
 use super::command::UserCommand;
 use super::layout::{self, Layout, PROXY_KEYS};
 use super::seed::Seed;
-use super::{DevArgs, demo, name_registry};
+use super::{DevArgs, demo, name_build, name_registry};
 use crate::commands::produce::counted;
 use crate::commands::server::signals;
 use crate::fault::{Exit, Fault, Outcome};
@@ -264,6 +264,7 @@ fn print_banner(layout: &Layout<'_>, addresses: &Addresses, ready_ms: u128) {
             program()
         );
     }
+    name_build();
     let client = format!("{} -b {}", program(), addresses.bootstrap);
     notice!("  Try:     echo hello | {client} produce greetings");
     if let [_, .., last] = &brokers[..] {
