@@ -29,9 +29,9 @@ lint:
 fmt:
     cargo fmt --all
 
-# Check the project's conventions (broker/tests/tidy.rs)
+# Check the project's conventions (testing/tidy/src/lib.rs)
 tidy:
-    cargo test --locked -p ottla-broker --test it tidy::
+    cargo test --locked -p ottla-tidy
 
 # Rewrite the pages under docs/ that are generated from tables and results
 docs:

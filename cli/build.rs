@@ -1,5 +1,7 @@
 //! Finds the commit that `--version` prints. A build outside a git clone, such as that of the
 //! container image, takes it from the environment variable `OTTLA_COMMIT`.
+//!
+//! A build with debug assertions does not ask git, because each commit would compile it again.
 
 use std::path::Path;
 use std::process::Command;
@@ -13,6 +15,9 @@ fn main() {
 }
 
 fn commit_of_clone() -> Option<String> {
+    if std::env::var_os("CARGO_CFG_DEBUG_ASSERTIONS").is_some() {
+        return None;
+    }
     // Unpacked sources may lie inside the clone of another project.
     if !Path::new("../.git").exists() {
         return None;

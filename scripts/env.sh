@@ -4,6 +4,7 @@
 OTTLA_CACHE="${OTTLA_CACHE:-$HOME/.cache/ottla}"
 export OTTLA_CACHE
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$OTTLA_CACHE/target}"
+PATH="$PATH:$HOME/.cargo/bin:/usr/sbin"
 
 # step TEXT: prints the current step on standard error, so that a long command shows progress.
 step() {
@@ -18,4 +19,23 @@ claim_target() {
     [ "$(cat "$owner" 2>/dev/null)" = "$PWD" ] ||
         rm -rf "$CARGO_TARGET_DIR"/*/{,*/}.fingerprint/ottla*
     echo "$PWD" >"$owner"
+}
+
+# The packages whose tests start brokers or simulate them. They are built with the profile `ci`.
+cluster_packages=(-p ottla -p ottla-bench -p ottla-compat-tests -p ottla-sim -p ottla-table)
+
+# build_cluster_tests [ARGUMENT OF CARGO...]: also builds their programs, into $CARGO_TARGET_DIR/ci.
+build_cluster_tests() {
+    claim_target
+    cargo test --locked --profile ci "${cluster_packages[@]}" --no-run "$@"
+}
+
+cores() {
+    nproc 2>/dev/null || getconf _NPROCESSORS_ONLN
+}
+
+# lock FILE: waits for other scripts that hold the lock. macOS has no flock, and does not wait.
+lock() {
+    exec 9>"$1"
+    ! command -v flock >/dev/null || flock 9
 }

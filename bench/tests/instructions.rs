@@ -16,7 +16,7 @@ const TOLERANCE_SYNCED: [f64; 3] = [0.1, 0.25, 0.25];
 /// Timing decides how many requests a follower sends for a batch, so this path fails only above a
 /// multiple of its record. A visit to each idle partition costs many times the whole count.
 const REPLICATED_FACTOR_MAX: f64 = 3.0;
-const UPDATE: &str = "UPDATE=1 scripts/test -- instructions::";
+const UPDATE: &str = "UPDATE=1 scripts/test -- -p ottla-bench instructions::";
 
 fn places() -> Places {
     let beside = || Path::new(env!("CARGO_BIN_EXE_ottla-bench")).with_file_name("ottla");

@@ -7,4 +7,3 @@
 
 mod apis_like_kafka;
 mod docs;
-mod tidy;

@@ -228,13 +228,29 @@ fn the_version_names_the_commit_and_the_feature_level() {
     assert_eq!(
         String::from_utf8(output.stdout).unwrap(),
         format!(
-            "ottla 0.4.0 (commit {commit}, feature level 2)
+            "ottla 0.5.0 (commit {commit}, feature level 2)
 "
         )
     );
-    let is_clone = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../.git")
-        .exists();
+}
+
+#[test]
+fn only_a_build_without_debug_assertions_depends_on_the_commit() {
+    let (root, folder) = (ottla_testkit::process::root(), tempfile::tempdir().unwrap());
+    let mut shell = Command::new("sh");
+    shell
+        .current_dir(root.join("cli"))
+        .env_remove("OTTLA_COMMIT");
+    let script = r#"rustc --edition 2024 build.rs -o "$0"
+        CARGO_CFG_DEBUG_ASSERTIONS= "$0"; echo; "$0""#;
+    shell.args(["-ec", script]).arg(folder.path().join("build"));
+    let output = ottla_testkit::process::run_ok(&mut shell, b"").unwrap();
+    let (debug, release) = output.stdout.split_once("\n\n").unwrap();
+    assert!(
+        debug.ends_with("=unknown") && !debug.contains("HEAD"),
+        "{debug}"
+    );
+    let (_, commit) = release.trim().rsplit_once('=').unwrap();
     let is_hash = commit.len() >= 8 && commit.bytes().all(|it| it.is_ascii_hexdigit());
-    assert!(is_hash || !is_clone, "{commit}");
+    assert_eq!(is_hash, root.join(".git").exists(), "{release}");
 }

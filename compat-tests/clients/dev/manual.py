@@ -57,7 +57,7 @@ def node() -> None:
 
 def rust() -> None:
     # The test build has both libraries, and librdkafka would take minutes to compile again.
-    built = Path(os.environ["CARGO_TARGET_DIR"], "debug/deps")
+    built = Path(os.environ["CARGO_TARGET_DIR"], "ci/deps")
     flags = ["--edition=2024", "--test", "-Dwarnings", f"-Ldependency={built}"]
     for name in ("rdkafka", "serde_json"):
         flags.append(

@@ -5,10 +5,7 @@
 //! failed or timed out may still take effect later, and any request may take effect twice.
 //!
 //! No caller's thread touches a file or a socket, so a caller can always give up. Two stores share
-//! no thread and no lock. The feature `real` adds the directory and the bucket; without it the
-//! crate needs neither tokio nor an HTTP client.
-
-#![cfg_attr(not(feature = "real"), allow(dead_code))]
+//! no thread and no lock.
 
 mod backend;
 mod error;
@@ -17,7 +14,6 @@ mod marker;
 pub mod owner;
 pub mod pending;
 mod pool;
-#[cfg(feature = "real")]
 mod real;
 mod session;
 mod store;
@@ -25,7 +21,6 @@ mod store;
 pub use backend::{Operation, Request, Response};
 pub use error::{StoreError, StoreErrorKind, StoreResult};
 pub use marker::{Marker, MarkerKind};
-#[cfg(feature = "real")]
 pub use real::{AwsCredentials, AwsKey};
 pub use session::Threads;
 pub use store::{Call, PARTIAL_FOLDER, Store, is_bucket};

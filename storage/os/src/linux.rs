@@ -174,7 +174,6 @@ pub fn set_unacknowledged_timeout(socket: BorrowedFd<'_>, timeout: Duration) -> 
 }
 
 /// Completes when the peer has disconnected, even if the socket still has unread data.
-#[cfg(feature = "tokio")]
 pub async fn peer_closed(socket: &tokio::net::TcpStream) -> io::Result<()> {
     // Priority data is never requested, but this interest also fires when the peer closes the
     // connection.

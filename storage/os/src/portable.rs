@@ -98,7 +98,6 @@ pub fn set_unacknowledged_timeout(_socket: BorrowedFd<'_>, _timeout: Duration) -
 }
 
 /// Unread data keeps the socket ready, so this checks at intervals while there is any.
-#[cfg(feature = "tokio")]
 pub async fn peer_closed(socket: &tokio::net::TcpStream) -> io::Result<()> {
     const INTERVAL: Duration = Duration::from_millis(100);
     while !socket

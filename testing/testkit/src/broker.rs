@@ -41,22 +41,25 @@ pub fn ottla_binary() -> Result<PathBuf> {
 }
 
 fn build_ottla() -> Result<PathBuf> {
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let mut build = Command::new(cargo);
-    build
-        .args(["build", "--locked", "-p", "ottla"])
-        .current_dir(root());
-    let status = build.status().context("cannot run cargo")?;
-    if !status.success() {
-        bail!("the binary does not build");
-    }
     // The test binary is in target/PROFILE/deps/, and `ottla` is in target/PROFILE/.
     let test = std::env::current_exe()?;
-    let deps = test
-        .parent()
-        .and_then(Path::parent)
-        .context("the test has a folder")?;
-    Ok(deps.join("ottla"))
+    let folder = test.ancestors().nth(2).context("the test has a folder")?;
+    let mut build = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    build.arg("build-ottla").current_dir(root());
+    if let Some(profile) = folder.file_name().filter(|name| *name != "debug") {
+        build.arg("--profile").arg(profile);
+    }
+    // Cargo sets these for a test. Build scripts that watch them would run again.
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+            build.env_remove(&name);
+        }
+    }
+    if !build.status().context("cannot run cargo")?.success() {
+        bail!("the binary does not build");
+    }
+    Ok(folder.join("ottla"))
 }
 
 /// The settings for starting a broker.

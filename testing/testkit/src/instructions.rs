@@ -1,7 +1,7 @@
 //! Bounds the work of a test by counting instructions, which does not depend on the machine's
 //! speed or load.
 
-use crate::needs::{VALGRIND, have};
+use crate::needs::{VALGRIND, have, not_checked};
 use std::process::Command;
 
 const COUNTED: &str = "OTTLA_COUNTED";
@@ -12,12 +12,17 @@ pub fn at_most(millions: u64, work: impl FnOnce()) {
     if std::env::var_os(COUNTED).is_some() || !have(&[VALGRIND]) {
         return work();
     }
+    let binary = std::env::current_exe().expect("the test has a binary");
+    if binary.parent().is_some_and(|it| it.ends_with("debug/deps")) {
+        not_checked("instructions are counted only in optimised code (--profile ci)");
+        return work();
+    }
     let thread = std::thread::current();
     let test = thread.name().expect("the thread has the name of its test");
     let output = Command::new("valgrind")
         .args(["--tool=cachegrind", "--cache-sim=no"])
         .arg("--cachegrind-out-file=/dev/null")
-        .arg(std::env::current_exe().expect("the test has a binary"))
+        .arg(binary)
         .args(["--exact", test, "--nocapture"])
         .env(COUNTED, "1")
         .output()

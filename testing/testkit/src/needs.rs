@@ -28,6 +28,7 @@ macro_rules! programs {
 programs! {
     CURL = "curl";
     DPKG = "dpkg-shlibdeps";
+    GIT = "git";
     JQ = "jq";
     KCAT = "kcat";
     OPENSSL = "openssl";
@@ -104,8 +105,13 @@ pub const BROWSER: Need = Need {
     },
 };
 pub const PROTO_IMPORTS: Need = Need {
-    if_missing: "libprotobuf-dev is not installed (scripts/setup --all, as root)",
-    is_met: || PathBuf::from("/usr/include/google/protobuf/timestamp.proto").exists(),
+    if_missing: "protoc or its standard imports are not installed (scripts/setup protoc, as root)",
+    is_met: || {
+        succeeds(
+            "protoc",
+            &["-o/dev/null", "google/protobuf/timestamp.proto"],
+        )
+    },
 };
 pub const FAKETIME: Need = Need {
     if_missing: "libfaketime is not installed (scripts/setup --all, as root)",

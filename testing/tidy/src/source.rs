@@ -8,6 +8,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+pub(crate) use ottla_testkit::process::root;
+
 /// Folders that contain no source files of this project.
 const SKIPPED: &[&str] = &[
     "target",
@@ -16,17 +18,6 @@ const SKIPPED: &[&str] = &[
     "ottla-data",
     "__pycache__",
 ];
-
-/// Returns the root of the clone for which cargo runs this test. The binary may be shared between
-/// clones.
-pub(crate) fn root() -> PathBuf {
-    let broker = std::env::var("CARGO_MANIFEST_DIR");
-    let broker = broker.unwrap_or_else(|_| env!("CARGO_MANIFEST_DIR").to_owned());
-    let parent = Path::new(&broker).parent();
-    parent
-        .expect("the crate lies in the workspace")
-        .to_path_buf()
-}
 
 /// One file of the work tree: its '/'-separated path from the root, and its text.
 pub(crate) struct SourceFile {

@@ -3,13 +3,17 @@
 //! These tests cover no product behaviour. They read the work tree as text and are fast. Rules that
 //! need type information are left to clippy (`clippy.toml` forbids direct use of clocks, disks,
 //! threads and randomness).
+#![cfg(test)]
+#![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use std::fmt::Write as _;
 use std::fs;
 
 mod cycles;
+mod features;
 mod layers;
 mod links;
+mod scripts;
 mod source;
 
 use ottla_protocol::private_tags;

@@ -305,6 +305,8 @@ const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     ("testing/testkit", &[]),
+    ("testing/tidy", &[]),
+    ("testing/features", &[]),
     (
         "testing/fuzz",
         &[
@@ -364,7 +366,7 @@ pub(crate) fn wrong_dependencies(root: &Path) -> Vec<String> {
     for member in members.split('"').skip(1).step_by(2) {
         if !ARROWS.iter().any(|(folder, _)| *folder == member) {
             wrong.push(format!(
-                "{member}: a new crate needs a line in broker/tests/tidy/layers.rs"
+                "{member}: a new crate needs a line in testing/tidy/src/layers.rs"
             ));
         }
     }
@@ -487,8 +489,12 @@ pub(crate) const NAMES: &[NameRule] = &[
     NameRule {
         word: "unsafe",
         below: &[""],
-        home: &["storage/src/disk/mmap.rs", "storage/os/"],
-        reason: "mapped memory and system calls are the only unsafe code",
+        home: &[
+            "storage/src/disk/mmap.rs",
+            "storage/os/",
+            "storage/rocksdb-sys/src/bindings.rs",
+        ],
+        reason: "mapped memory, system calls and bindings are the only unsafe code",
     },
     NameRule {
         word: "target_os",
