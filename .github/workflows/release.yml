@@ -30,11 +30,7 @@ jobs:
       - if: runner.os == 'Linux'
         run: sudo env "PATH=$PATH" scripts/setup --package
       - if: runner.os == 'macOS'
-        run: |
-          brew install bash coreutils gnu-sed gnu-tar protobuf
-          for tools in coreutils gnu-sed gnu-tar; do
-            echo "$(brew --prefix "$tools")/libexec/gnubin" >> "$GITHUB_PATH"
-          done
+        run: brew install protobuf
       - run: scripts/package dist
       - name: Run the manual's examples with the wheel
         run: |

@@ -15,6 +15,7 @@ mod console;
 mod copied_groups;
 mod dev;
 mod files;
+mod first_run;
 mod folds;
 mod group;
 mod http;

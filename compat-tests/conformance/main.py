@@ -3,6 +3,7 @@
 import argparse
 import hashlib
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -28,11 +29,14 @@ def arguments() -> argparse.Namespace:
         parser.add_argument(flag, action="store_true", help=text)
     jobs = 2 * len(os.sched_getaffinity(0))
     parser.add_argument("--jobs", type=int, default=jobs, help=f"classes at a time ({jobs})")
+    parser.add_argument("--shard", metavar="I/N", help="select the Ith of N groups of classes")
     args = parser.parse_args()
+    if args.shard and not re.fullmatch(r"[1-9]\d*/[1-9]\d*", args.shard):
+        parser.error("--shard must be like 1/4")
     if args.quick:
         lines = (HERE / "quick.txt").read_text().splitlines()
         args.tests += [line for line in lines if line and not line.startswith("#")]
-    if args.update and (args.tests or args.kafka):
+    if args.update and (args.tests or args.shard or args.kafka):
         parser.error("--update needs the results of all tests on Ottla")
     if args.jobs < 1:
         parser.error("--jobs must be at least 1")
@@ -48,6 +52,16 @@ def select(methods: list[Method], patterns: list[str]) -> list[Method]:
             sys.exit(f"conformance: no test is called {pattern}; --list prints the names")
         selected.update(found)
     return sorted(selected)
+
+
+def select_shard(methods: list[Method], shard: str) -> list[Method]:
+    """Deals the classes out by size, so that the shards have similar numbers of methods."""
+    index, count = map(int, shard.split("/"))
+    by_size = [name for name, _ in Counter(one.java_class for one in methods).most_common()]
+    classes = by_size[index - 1 :: count]
+    if index > count or not classes:
+        sys.exit(f"conformance: the shard {shard} has no tests")
+    return [one for one in methods if one.java_class in classes]
 
 
 def choose_binary() -> str:
@@ -81,6 +95,8 @@ def main() -> int:
     tests = Tests()
     verdicts = Verdicts(tests.methods())
     methods = select(tests.methods(), args.tests)
+    if args.shard:
+        methods = select_shard(methods, args.shard)
     if args.list:
         print(*methods, sep="\n")
         return 0
@@ -112,9 +128,10 @@ def main() -> int:
         return 1
     if mixed:
         sys.exit(f"conformance: {mixed} classes have results of another binary; run --resume")
+    is_complete = not (args.tests or args.shard or args.kafka)
     if args.update:
         PAGE.write_text(verdicts.page(results))
-    elif not args.tests and not args.kafka and PAGE.read_text() != verdicts.page(results):
+    elif is_complete and PAGE.read_text() != verdicts.page(results):
         sys.exit(f"conformance: {PAGE.name} is outdated; run scripts/conformance --resume --update")
     return 0
 
