@@ -13,6 +13,7 @@ mod cycles;
 mod features;
 mod layers;
 mod links;
+mod portability;
 mod scripts;
 mod source;
 
@@ -108,7 +109,7 @@ fn links_lead_to_files_and_headings_that_exist() {
 #[test]
 fn only_the_upgrade_page_names_the_commits_of_releases() {
     let names_one = |line: &str| {
-        let commits = ["c884998", "46b5426", "2d29d3f"];
+        let commits = ["c884998", "46b5426", "2d29d3f", "b89b036"];
         commits.iter().any(|commit| line.contains(commit))
     };
     let mut found = Vec::new();
