@@ -12,6 +12,9 @@ use std::process::Command;
 /// The level of `ottla.version` that the built binary finalises.
 pub const NEWEST_LEVEL: i64 = 2;
 
+/// The level from which an archive has an owner.
+pub const OWNERS_LEVEL: i64 = 2;
+
 /// Runs the built command line against a cluster; `arguments` are separated by spaces.
 pub fn ottla(bootstrap: &str, arguments: &str) -> Result<Output> {
     let mut command = Command::new(ottla_binary()?);

@@ -30,7 +30,8 @@ fn appended_ms(commit: &str) -> RangeInclusive<i64> {
     match commit {
         "c884998" => 1_797_566_445_470..=1_797_566_445_485,
         "46b5426" => 1_798_251_118_605..=1_798_251_118_628,
-        _ => 1_798_535_152_387..=1_798_535_152_389,
+        "2d29d3fe" => 1_798_535_152_387..=1_798_535_152_389,
+        _ => 1_798_886_935_185..=1_798_886_935_189,
     }
 }
 
@@ -314,7 +315,7 @@ fn missing(broker: &Broker, surface: &Surface) -> Result<Vec<String>> {
 fn a_released_versions_clean_directory_is_served_and_all_that_it_offered_is_offered() -> Result<()>
 {
     require!(XZ);
-    for commit in ["c884998", "2d29d3fe"] {
+    for commit in ["c884998", "2d29d3fe", "b89b036f"] {
         let folder = tempfile::tempdir()?;
         let broker = open(commit, "clean", folder.path())?;
         check_data(&broker, commit, "clean")?;
@@ -350,6 +351,12 @@ fn a_single_broker_of_46b5426_is_served_at_level_0_until_it_is_finalised() -> Re
 fn a_single_broker_of_2d29d3fe_is_served_at_level_1_until_it_is_finalised() -> Result<()> {
     require!(XZ);
     serve_and_finalize("2d29d3fe", 1)
+}
+
+#[test]
+fn a_single_broker_of_b89b036f_is_served_at_level_2() -> Result<()> {
+    require!(XZ);
+    serve_and_finalize("b89b036f", 2)
 }
 
 #[test]

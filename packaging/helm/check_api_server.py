@@ -38,7 +38,7 @@ from chart import (
 )
 
 # The commits of the releases that have a chart.
-RELEASED = ["2d29d3fe"]
+RELEASED = ["2d29d3fe", "b89b036f"]
 
 
 class ApiServer(unittest.TestCase):

@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::cluster::Cluster;
 use ottla_compat_tests::rust_client::{self as client, Record};
 use ottla_compat_tests::upgrade::{
-    NEWEST_LEVEL, check_file_levels, expect_refusal, expect_status, ottla_ok,
+    NEWEST_LEVEL, OWNERS_LEVEL, check_file_levels, expect_refusal, expect_status, ottla_ok,
 };
 use ottla_testkit::require;
 use ottla_testkit::wait::{eventually, until_true};
@@ -109,19 +109,31 @@ fn a_cluster_of_2d29d3fe_is_served_and_is_finalised_only_with_all_its_nodes() ->
 }
 
 #[test]
+fn a_cluster_of_b89b036f_is_served_at_level_2() -> Result<()> {
+    require!(XZ);
+    serve_and_finalize("b89b036f", 2)
+}
+
+#[test]
 fn an_archive_of_46b5426_is_continued_and_gets_an_owner_by_itself() -> Result<()> {
     require!(XZ);
-    continue_archive("46b5426")
+    continue_archive("46b5426", 0)
 }
 
 #[test]
 fn an_archive_of_2d29d3fe_is_continued_and_gets_an_owner_by_itself() -> Result<()> {
     require!(XZ);
-    continue_archive("2d29d3fe")
+    continue_archive("2d29d3fe", 1)
+}
+
+#[test]
+fn an_archive_of_b89b036f_is_continued_and_gets_an_owner_by_itself() -> Result<()> {
+    require!(XZ);
+    continue_archive("b89b036f", 2)
 }
 
 /// `scripts/upgrade-test` does the same with a tier, which the samples lack.
-fn continue_archive(commit: &str) -> Result<()> {
+fn continue_archive(commit: &str, level: i64) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let archive = folder.path().join("archive");
     let url = archive.display().to_string();
@@ -145,7 +157,10 @@ fn continue_archive(commit: &str) -> Result<()> {
     };
     write_and_restore("before")?;
     let owner = archive.join("owner");
-    ensure!(!owner.exists(), "ownership has begun below level 2");
+    ensure!(
+        level >= OWNERS_LEVEL || !owner.exists(),
+        "ownership has begun below level 2"
+    );
     eventually(|| ottla_ok(bootstrap, "cluster upgrade --finalize"))?;
     until_true("the archive has an owner", || Ok(owner.exists()))?;
     write_and_restore("after")?;
@@ -212,7 +227,9 @@ fn serve_and_finalize(commit: &str, level: i64) -> Result<()> {
     let stopped = cluster.take(3)?.stop()?;
     check_file_levels(&stopped.data(), level)?;
     expect_status(&bootstrap, level, &["ready", "ready", "not heard"])?;
-    expect_refusal(&bootstrap, 3)?;
+    if level < NEWEST_LEVEL {
+        expect_refusal(&bootstrap, 3)?;
+    }
     cluster.begin(3)?;
     cluster.wait_until_ready()?;
     expect_status(&bootstrap, level, &["ready"; 3])?;
