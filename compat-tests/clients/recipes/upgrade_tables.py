@@ -1,7 +1,8 @@
-"""Tables of 0.3.0 survive an upgrade, a rollback and a rebuild: upgrade_tables.py OLD NEW
+"""Tables of a release survive an upgrade, a rollback and a rebuild: upgrade_tables.py OLD NEW
 
-OLD and NEW are the binaries. A state table and a log table get the same records. The old release
-compares keys as bytes, so after a change of the key's schema it doubles rows and misses deletes.
+OLD and NEW are the binaries. A state table and a log table get the same records. Below feature
+level 2 a table compares keys as bytes, so after a change of the key's schema it doubles rows and
+misses deletes.
 """
 
 import json
@@ -96,7 +97,7 @@ def keys(*ids: int) -> list[Row]:
     return [{"id": one} for one in ids]
 
 
-def create(tables: Tables) -> None:
+def create(tables: Tables, level: int) -> None:
     ottla = tables.broker.ottla
     for topic in TOPICS:
         flags = [f"-cottla.table={topic}", "-cottla.table.commit.interval.ms=100"]
@@ -109,7 +110,10 @@ def create(tables: Tables) -> None:
     status = {"name": "status", "type": "string", "default": "new"}
     tables.register(key | {"default": 0}, 12, 4, status)
     tables.commit({2: 2.0625, 3: None, 5: 5.0625}, status="paid")
-    tables.expect_state(key=keys(1, 2, 3, 2, 5), status=[None, None, None, "paid", "paid"])
+    if level < 2:
+        tables.expect_state(key=keys(1, 2, 3, 2, 5), status=[None, None, None, "paid", "paid"])
+    else:
+        tables.expect_state(key=keys(1, 2, 5), status=["new", "paid", "paid"])
     ottla("topic", "trim", "log", "--before", "6", "--yes")
     expect("the records left by the trim", len(tables.broker.records("log")), 2)
 
@@ -133,24 +137,30 @@ def main(old: str, new: str) -> None:
     with tempfile.TemporaryDirectory() as folder:
         tables = Tables(Path(folder))
         with tables.served_by(old):
-            create(tables)
+            status = json.loads(tables.broker.ottla("cluster", "upgrade", "-o", "json"))
+            level = status["finalized_level"]
+            create(tables, level)
             columns = [tables.columns(topic) for topic in TOPICS]
         for binary, key in ((new, 6), (old, 7)):
             with tables.served_by(binary):
                 tables.commit({key - 1: None, key: key + 0.0625}, status="paid")
                 expect("the columns", [tables.columns(topic) for topic in TOPICS], columns)
-                tables.expect_state(key=keys(1, 2, 3, 2, key))
+                tables.expect_state(key=keys(1, 2, 3, 2, key) if level < 2 else keys(1, 2, key))
         with tables.served_by(new):
             tables.broker.ottla("cluster", "upgrade", "--finalize")
             tables.commit({8: 8.0625}, status="paid")
             expect("the columns", [tables.columns(topic) for topic in TOPICS], columns)
-            tables.expect_state(
-                key=keys(1, 2, 7, 8),
-                total=[1.25, None, None, None],
-                total_2=[None, 2.0625, 7.0625, 8.0625],
-                clock=[time(1)] * 4,
-                status=["new", "paid", "paid", "paid"],
-            )
+            tables.expect_state(key=keys(1, 2, 7, 8), status=["new", "paid", "paid", "paid"])
+            if level < 2:
+                tables.expect_state(
+                    total=[1.25, None, None, None],
+                    total_2=[None, 2.0625, 7.0625, 8.0625],
+                    clock=[time(1)] * 4,
+                )
+            else:
+                tables.expect_state(
+                    total=[1.25, 2.0625, 7.0625, 8.0625], clock=["01:00:00.000000"] * 4
+                )
             rebuild(tables)
     print("Tables through an upgrade: passed")
 

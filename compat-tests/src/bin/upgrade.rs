@@ -1,8 +1,12 @@
-//! `upgrade FIRST LEVEL_0 LEVEL_1`: runs the releases of feature levels 0 and 1 together with the
-//! built binary. Three brokers are upgraded one by one under load, and no send may fail; voters of
-//! mixed versions bootstrap a cluster; and a single broker is upgraded and rolled back, also with
-//! an archive and a tier. The first release has no clustering, so it is upgraded as a single
-//! broker. `scripts/upgrade-test` provides the binaries of the releases, and `-` leaves one out.
+//! `upgrade FIRST LEVEL_0 LEVEL_1 LEVEL_2`: runs the releases of feature levels 0 to 2 together
+//! with the built binary. Three brokers are upgraded one by one under load, and no send may fail;
+//! voters of mixed versions bootstrap a cluster; and a single broker is upgraded and rolled back,
+//! also with an archive and a tier. The first release has no clustering, so it is upgraded as a
+//! single broker. `scripts/upgrade-test` provides the binaries of the releases, and `-` leaves one
+//! out.
+//!
+//! Finalising must lock out a release of a lower level than the built binary's. A release of the
+//! same level must keep working.
 
 use ottla_testkit::wait::until_true;
 use std::path::{Path, PathBuf};
@@ -15,7 +19,7 @@ use ottla_compat_tests::numbers::{self, PARTITIONS, TOPIC};
 use ottla_compat_tests::rust_client::{self as client, Producer};
 use ottla_compat_tests::tier::{releases, with_tier};
 use ottla_compat_tests::upgrade::{
-    NEWEST_LEVEL, check_file_levels, expect_refusal, expect_status, ottla, ottla_ok,
+    NEWEST_LEVEL, OWNERS_LEVEL, check_file_levels, expect_refusal, expect_status, ottla, ottla_ok,
 };
 use ottla_testkit::broker::{Broker, Settings};
 use rdkafka::error::{KafkaError, KafkaResult};
@@ -40,15 +44,25 @@ impl Release {
     fn status_alone(&self) -> &'static str {
         if self.level == 0 { OLD } else { READY }
     }
+
+    /// Returns the status of its nodes while another node runs the built binary.
+    fn status_beside_new(&self) -> &'static str {
+        if self.has_lower_level() { OLD } else { READY }
+    }
+
+    /// Whether an upgrade from this release has a level to finalise.
+    fn has_lower_level(&self) -> bool {
+        self.level < NEWEST_LEVEL
+    }
 }
 
 fn main() -> Result<()> {
     let binary = |at: usize| -> Result<Option<PathBuf>> {
         let path = std::env::args_os().nth(at);
-        let path = path.context("upgrade FIRST LEVEL_0 LEVEL_1")?;
+        let path = path.context("upgrade FIRST LEVEL_0 LEVEL_1 LEVEL_2")?;
         Ok((path != "-").then(|| PathBuf::from(path)))
     };
-    let (first, later) = (binary(1)?, [binary(2)?, binary(3)?]);
+    let (first, later) = (binary(1)?, [binary(2)?, binary(3)?, binary(4)?]);
     if let Some(first) = first {
         first_release(&first).context("a broker of the first release")?;
     }
@@ -116,21 +130,30 @@ fn upgrade_nodes(cluster: &mut Cluster, old: &Release) -> Result<()> {
     let bootstrap = cluster.bootstrap.clone();
     expect_status(&bootstrap, old.level, &[old.status_alone(); 3])?;
     replace(cluster, 1, None)?;
-    expect_status(&bootstrap, old.level, &[READY, OLD, OLD])?;
+    let old_status = old.status_beside_new();
+    expect_status(&bootstrap, old.level, &[READY, old_status, old_status])?;
     replace(cluster, 2, None)?;
-    expect_refusal(&bootstrap, 3)?;
+    if old.has_lower_level() {
+        expect_refusal(&bootstrap, 3)?;
+    }
     replace(cluster, 3, None)?;
     expect_status(&bootstrap, old.level, &[READY, READY, READY])?;
     // Roll back the quorum leader, which has written the most with the new release.
     let back = cluster.controller().context("a quorum leader")?;
     replace(cluster, back, Some(old))?;
-    expect_refusal(&bootstrap, back)?;
+    if old.has_lower_level() {
+        expect_refusal(&bootstrap, back)?;
+    }
     check_file_levels(&cluster.settings(back).data(), old.level)?;
     replace(cluster, back, None)?;
     expect_status(&bootstrap, old.level, &[READY, READY, READY])?;
     ottla_ok(&bootstrap, "cluster upgrade --finalize")?;
     expect_status(&bootstrap, NEWEST_LEVEL, &[READY, READY, READY])?;
     change_metadata(cluster)?;
+    if !old.has_lower_level() {
+        replace(cluster, back, Some(old))?;
+        return replace(cluster, back, None);
+    }
     // After finalisation the old binary must be locked out.
     cluster.take(back)?.stop()?;
     start(cluster, back, Some(old))?;
@@ -236,11 +259,14 @@ fn mixed_founders(old: &Release) -> Result<()> {
     start(&mut cluster, 3, Some(old))?;
     cluster.wait_until_ready()?;
     let bootstrap = cluster.bootstrap.clone();
-    expect_status(&bootstrap, old.level, &[READY, READY, OLD])?;
-    for (binary, state) in [(None, READY), (Some(old), OLD), (None, READY)] {
+    let old_status = old.status_beside_new();
+    expect_status(&bootstrap, old.level, &[READY, READY, old_status])?;
+    for (binary, state) in [(None, READY), (Some(old), old_status), (None, READY)] {
         cluster.take(3)?.stop()?;
         expect_status(&bootstrap, old.level, &[READY, READY, DOWN])?;
-        expect_refusal(&bootstrap, 3)?;
+        if old.has_lower_level() {
+            expect_refusal(&bootstrap, 3)?;
+        }
         start(&mut cluster, 3, binary)?;
         cluster.wait_until_ready()?;
         expect_status(&bootstrap, old.level, &[READY, READY, state])?;
@@ -248,6 +274,12 @@ fn mixed_founders(old: &Release) -> Result<()> {
     ottla_ok(&bootstrap, "cluster upgrade --finalize")?;
     cluster.take(3)?.stop()?;
     start(&mut cluster, 3, Some(old))?;
+    if !old.has_lower_level() {
+        cluster.wait_until_ready()?;
+        expect_status(&bootstrap, NEWEST_LEVEL, &[READY, READY, READY])?;
+        println!("mixed founders start at their common level, and an old controller may return");
+        return Ok(());
+    }
     expect_locked_out(&cluster, 3)?;
     println!("mixed founders start at the old level, and an old controller prevents finalising");
     Ok(())
@@ -276,6 +308,12 @@ fn single_broker(old: &Release) -> Result<()> {
         broker.stop()?;
     }
     settings.binary = Some(old.binary.clone());
+    if !old.has_lower_level() {
+        let broker = Broker::start(settings)?;
+        ensure!(client::read_all(broker.bootstrap(), "kept", 0)?.len() == releases.len());
+        println!("a single broker goes back and forth, also after `--finalize`");
+        return Ok(());
+    }
     let refusal = Broker::start(settings.clone()).err();
     let refusal = refusal.context("the old binary starts after finalising")?;
     ensure!(refusal.to_string().contains("ottla.version"), "{refusal}");
@@ -309,7 +347,11 @@ fn archive_and_tier(old: &Release) -> Result<()> {
             let configs: &[_] = if has_tier { &tiered } else { &[] };
             client::create_topic(bootstrap, "t", 1, configs)?;
         }
-        ensure!(!owner.exists(), "ownership has begun below level 2");
+        if old.level < OWNERS_LEVEL {
+            ensure!(!owner.exists(), "ownership has begun below level 2");
+        } else {
+            until_true("the archive has an owner", || Ok(owner.exists()))?;
+        }
         if round == 3 {
             succeeds(bootstrap, "cluster upgrade --finalize")?;
             until_true("the archive has an owner", || Ok(owner.exists()))?;
