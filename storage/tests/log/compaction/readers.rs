@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use ottla_storage::disk::{Budget, RealDisk};
 use ottla_storage::log::compact::{CompactionLimits, CompactionPolicy, LogAccess, compact};
 use ottla_storage::log::{AppendAt, Log, LogConfig, OldFiles, Origin};
-use ottla_testkit::wait::pace;
+use ottla_testkit::wait::{pace, until};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -17,6 +17,9 @@ use rand::{Rng, SeedableRng};
 use super::checks::batches_of;
 use super::world::{DIR, Shared};
 use crate::log::world::{bytes_of, read_all};
+
+/// This many records fill more than a segment.
+const RECORDS_PER_ROUND: i64 = 300;
 
 /// Readers and a writer on a real disk, concurrent with compaction, deletions and checkpoints.
 #[test]
@@ -32,14 +35,20 @@ fn readers_beside_rounds_never_see_torn_reordered_or_returning_records() {
     };
     let log = Log::create(Arc::new(disk), DIR, TopicId::ZERO, config).unwrap();
     let (log, stop) = (Shared(Mutex::new(Some(log))), AtomicBool::new(false));
+    let seen_ends = [AtomicI64::new(0), AtomicI64::new(0)];
+    let mut compacted_to = vec![Offset::ZERO];
     std::thread::scope(|scope| {
         let mut threads = Vec::new();
-        for reader in 0..2u64 {
+        for (reader, seen_end) in (0u64..).zip(&seen_ends) {
             let (log, stop) = (&log, &stop);
-            threads.push(scope.spawn(move || read_until(log, stop, reader)));
+            threads.push(scope.spawn(move || read_until(log, stop, reader, seen_end)));
         }
         threads.push(scope.spawn(|| write_until(&log, &stop)));
         for _ in 0..ottla_testkit::tier::quick_or_long(20, 60) {
+            // A round begins when it has a new segment to compact and both readers have seen it.
+            let wanted = log.with_log(|log| log.compacted_to()).unwrap().0 + RECORDS_PER_ROUND;
+            let has_seen = |end: &AtomicI64| end.load(Ordering::Relaxed) >= wanted;
+            until(|| seen_ends.iter().all(has_seen) || threads.iter().any(|it| it.is_finished()));
             let flush = log.with_log(|log| log.begin_checkpoint()).unwrap();
             let result = flush.run();
             log.with_log(|log| log.finish_flush(flush, result));
@@ -68,6 +77,7 @@ fn readers_beside_rounds_never_see_torn_reordered_or_returning_records() {
                 &mut remove,
             )
             .unwrap();
+            compacted_to.push(log.with_log(|log| log.compacted_to()).unwrap());
         }
         stop.store(true, Ordering::Relaxed);
         // ThreadSanitizer sees an explicit join, but not the wait at the end of the scope.
@@ -75,6 +85,10 @@ fn readers_beside_rounds_never_see_torn_reordered_or_returning_records() {
             thread.join().unwrap();
         }
     });
+    assert!(
+        compacted_to.is_sorted_by(|a, b| a < b),
+        "a round compacted nothing: {compacted_to:?}"
+    );
     let log = log.0.lock().take().unwrap();
     let bytes = read_all(&log);
     let mut keys = BTreeSet::new();
@@ -109,7 +123,7 @@ fn write_until(log: &Shared, stop: &AtomicBool) {
 }
 
 /// Each record's value is its offset, which reveals torn or misplaced records.
-fn read_until(log: &Shared, stop: &AtomicBool, reader: u64) {
+fn read_until(log: &Shared, stop: &AtomicBool, reader: u64, seen_end: &AtomicI64) {
     let mut rng = StdRng::seed_from_u64(reader);
     let mut gone: BTreeSet<i64> = BTreeSet::new();
     while !stop.load(Ordering::Relaxed) {
@@ -137,5 +151,6 @@ fn read_until(log: &Shared, stop: &AtomicBool, reader: u64) {
             "a read makes progress"
         );
         gone.extend((from.0..read.next_offset.0).filter(|offset| !seen.contains(offset)));
+        seen_end.store(end.0, Ordering::Relaxed);
     }
 }
