@@ -27,7 +27,7 @@ use uuid::Uuid;
 
 use crate::assignments;
 use crate::checkpoints;
-use crate::clock::{RealClock, Times};
+use crate::clock::{Clock, RealClock, Times};
 use crate::listener::{NameChange, PartitionListener};
 use crate::log_dirs::{LogDir, LogDirs};
 use crate::manager::{ReplicaManager, Seams};
@@ -160,11 +160,19 @@ impl TestReplicas {
     }
 
     pub fn with_disks(count: usize, pairs: &[(&str, &str)]) -> TestReplicas {
-        let disks = disks(count);
+        TestReplicas::with_clock(Arc::new(RealClock), count, pairs)
+    }
+
+    pub fn with_clock(
+        clock: Arc<dyn Clock>,
+        disk_count: usize,
+        pairs: &[(&str, &str)],
+    ) -> TestReplicas {
+        let disks = disks(disk_count);
         let replicas = ReplicaManager::new(Seams {
             last_run: crate::trust::LastRun::default(),
             config: config(pairs),
-            clock: Arc::new(RealClock),
+            clock,
             metrics: Arc::default(),
             lease: Arc::default(),
             image: Arc::new(MetadataImage::empty()),

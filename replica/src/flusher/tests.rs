@@ -1,7 +1,7 @@
 //! Tests of which partitions are flushed together, and by which thread.
 
 use super::*;
-use crate::clock::Times;
+use crate::clock::{RealClock, Times};
 use crate::testing::TestReplicas;
 
 const NO_JOURNAL: (&str, &str) = ("ottla.journal.bytes", "0");
@@ -225,9 +225,23 @@ fn the_journal_waits_for_its_level_and_leaves_a_full_disk_alone() {
     assert!(!partition.log_dir().uses_journal());
 }
 
+/// A clock whose monotonic time moves only when the test sets it.
+struct ManualClock(parking_lot::Mutex<Instant>);
+
+impl Clock for ManualClock {
+    fn now(&self) -> Instant {
+        *self.0.lock()
+    }
+
+    fn wall_ms(&self) -> i64 {
+        RealClock.wall_ms()
+    }
+}
+
 #[test]
 fn commits_keep_the_configured_interval() {
-    let test = TestReplicas::with_config(&[("ottla.journal.interval.ms", "1000")]);
+    let clock = Arc::new(ManualClock(parking_lot::Mutex::new(RealClock.now())));
+    let test = TestReplicas::with_clock(clock.clone(), 1, &[("ottla.journal.interval.ms", "1000")]);
     test.create_topic("t", 2);
     let (flush, end) = (&test.replicas.flush, ottla_protocol::Offset(1));
     let committed = [0, 1].map(|index| {
@@ -237,7 +251,8 @@ fn commits_keep_the_configured_interval() {
     });
     assert_eq!(committed, [true, false]);
     let at = flush.fire_commit_timer(0, test.now).unwrap();
-    std::thread::sleep(at.saturating_duration_since(Instant::now()));
+    assert_eq!(at, test.now + Duration::from_secs(1));
+    *clock.0.lock() = at;
     assert_eq!(flush.fire_commit_timer(0, at), None);
     test.settle();
     assert!(test.partition("t", 1).is_committed_below(end).unwrap());
