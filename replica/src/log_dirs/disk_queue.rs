@@ -208,8 +208,7 @@ mod tests {
 
     #[test]
     fn a_late_result_goes_to_the_completion_callback() {
-        let disk_queue = Arc::new(DiskTaskQueue::default());
-        disk_queue.serve();
+        let disk_queue = with_timeout(Duration::from_secs(120));
         let late = Arc::new(AtomicUsize::new(0));
         let shared = Arc::clone(&late);
         let complete = move |result| shared.store(result, Ordering::SeqCst);
@@ -225,9 +224,9 @@ mod tests {
         });
     }
 
-    fn with_short_timeout() -> Arc<DiskTaskQueue> {
+    fn with_timeout(timeout: Duration) -> Arc<DiskTaskQueue> {
         let disk_queue = DiskTaskQueue {
-            timeout: Duration::from_millis(400),
+            timeout,
             ..DiskTaskQueue::default()
         };
         disk_queue.serve();
@@ -236,7 +235,7 @@ mod tests {
 
     #[test]
     fn a_timed_out_job_is_dropped_unless_it_must_be_carried_out() {
-        let disk_queue = with_short_timeout();
+        let disk_queue = with_timeout(Duration::from_millis(10));
         let begun = Arc::new(AtomicUsize::new(0));
         for when_late in [Late::Drop, Late::CarryOut] {
             let begun = Arc::clone(&begun);
@@ -260,29 +259,31 @@ mod tests {
     }
 
     #[allow(clippy::disallowed_methods)] // simulates a slow disk
-    fn slow(disk_queue: &Arc<DiskTaskQueue>, steps: bool) -> impl FnOnce() + Send + 'static {
+    fn slow(disk_queue: &Arc<DiskTaskQueue>) -> impl FnOnce() + Send + 'static {
         let disk_queue = Arc::clone(disk_queue);
         move || {
             for _ in 0..8 {
                 std::thread::sleep(Duration::from_millis(100));
-                if steps {
-                    disk_queue.step();
-                }
+                disk_queue.step();
             }
         }
     }
 
     #[test]
     fn a_disk_that_is_only_slow_is_waited_for_and_one_that_does_nothing_is_not() {
-        let disk_queue = with_short_timeout();
+        let disk_queue = with_timeout(Duration::from_millis(400));
         std::thread::scope(|scope| {
             scope.spawn(|| serve(&disk_queue, 4));
-            let done = disk_queue.send(slow(&disk_queue, true), Late::Drop, drop, false);
+            let done = disk_queue.send(slow(&disk_queue), Late::Drop, drop, false);
             assert_eq!(done, Some(()), "one that is carried out");
-            disk_queue.push(slow(&disk_queue, true));
+            disk_queue.push(slow(&disk_queue));
             let done = disk_queue.send(|| 7, Late::Drop, drop, false);
             assert_eq!(done, Some(7), "one behind it");
-            let done = disk_queue.send(slow(&disk_queue, false), Late::Drop, drop, false);
+            // This job ends only after its caller has given up.
+            let (release, released) = std::sync::mpsc::channel::<()>();
+            let stalled = move || released.recv_timeout(Duration::from_secs(120));
+            let done = disk_queue.send(stalled, Late::Drop, drop, false);
+            drop(release);
             assert_eq!(done, None);
         });
     }

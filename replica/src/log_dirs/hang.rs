@@ -231,12 +231,17 @@ mod tests {
     #[allow(clippy::disallowed_methods)]
     fn who_finds_others_quicker_again_and_again_does_not_take_the_disk_for_hung() {
         let hang = StallDetector::default();
-        hang.bound(1, Duration::from_millis(500));
+        let pieces = 1_000;
+        hang.bound(1, PIECE * pieces);
         let inside = hang.enter().unwrap();
         std::thread::scope(|scope| {
             scope.spawn(|| {
-                for _ in 0..100 {
+                // A wake-up counts only if the other thread is waiting already.
+                for _ in (0..120_000).take_while(|_| hang.waiting.load(SeqCst) == 0) {
                     std::thread::sleep(Duration::from_millis(1));
+                }
+                for _ in 0..2 * pieces {
+                    std::thread::sleep(Duration::from_micros(100));
                     drop(hang.wait_lock.lock());
                     hang.released.notify_one();
                 }

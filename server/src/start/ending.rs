@@ -168,7 +168,8 @@ mod tests {
             test.append("t", partition, &[b"value"]);
         }
         test.disks[1].set_hanging(true);
-        let ended = close(&test.replicas, || {}, Duration::from_millis(300));
+        // The limit also applies to the healthy directory, whose thread may be slow to run.
+        let ended = close(&test.replicas, || {}, Duration::from_secs(5));
         assert!(
             matches!(&ended, Err(StopError::Hung { path }) if **path == *"/data1"),
             "{ended:?}"
