@@ -452,7 +452,11 @@ fn members_come_and_go_and_every_record_is_printed_once() {
         let consume = ["consume", "t", "--group", "g", "-f", "%k\n"];
         let mut member = spawn(&broker, &consume, Stdio::null());
         let lines = printed(&mut member);
-        let lines = lines.map(|line| line.unwrap().parse::<u64>().unwrap());
+        let mut lines = lines
+            .map(|line| line.unwrap().parse::<u64>().unwrap())
+            .peekable();
+        // The group changes only after this member has taken part in the reading.
+        assert!(lines.peek().is_some());
         (member, std::thread::spawn(|| lines.collect::<Vec<_>>()))
     };
     let (mut first, of_first) = member();

@@ -1,11 +1,12 @@
 //! Tests the schema registry of the real binary over HTTP: error codes, authorization, a schemas
 //! topic written by another producer, and failover of that topic's leader.
 
-use ottla_testkit::wait::{let_pass, until_some};
+use ottla_testkit::wait::{let_pass, until, until_some};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpListener;
 use std::process::Command;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -286,10 +287,15 @@ fn three_nodes_give_one_id_to_one_schema_and_lose_none_with_their_leader() {
     let mut nodes = three_nodes();
     let urls = nodes.each_ref().map(|node| node.url.clone());
     let told = Mutex::new(Vec::new());
+    let is_killed = AtomicBool::new(false);
     // In each round, all writers register one shared schema and one of their own. Like a
     // serializer, a writer tries the next address if it gets no id.
     let write = |writer: usize| {
         for field in (0..ROUNDS).flat_map(|at| [format!("all{at}"), format!("own{writer}_{at}")]) {
+            // However late the kill comes, the next leader gets at least the last round.
+            if field == format!("all{}", ROUNDS - 1) {
+                until(|| is_killed.load(Ordering::SeqCst));
+            }
             let (body, mut urls) = (
                 body_of(&record("R", [field.clone()])),
                 urls.iter().cycle().skip(writer),
@@ -313,6 +319,7 @@ fn three_nodes_give_one_id_to_one_schema_and_lose_none_with_their_leader() {
         drop(some);
         let_pass(Duration::from_millis(10));
         nodes[leader].broker.process.kill().unwrap();
+        is_killed.store(true, Ordering::SeqCst);
         leader
     });
     nodes[leader].broker.process.wait().unwrap();
