@@ -13,7 +13,8 @@ use crate::OTTLA;
 
 /// Shell helpers. `says CODE TEXT COMMAND...` checks a command's exit code and output, `is TEXT`
 /// checks the output of a pipe, and `back` restores `t` and compares the states. `verify` runs with
-/// a bootstrap address that is not a Kafka listener.
+/// a bootstrap address that is not a Kafka listener. `create_with HOOK` runs the function `HOOK`
+/// before each fetch of a backup, as `cli/tests/before_fetch.py` describes.
 const VERBS: &str = r#"set -exo pipefail
 trap 'kill $(jobs -p) 2>/dev/null || :' EXIT
 unset "${!AWS_@}" OTTLA_BACKUP
@@ -22,6 +23,9 @@ is() { [ "$(paste -sd' ')" = "$1" ]; }
 await() { for _ in {1..2400}; do eval "$1" >/dev/null 2>&1 && return; sleep 0.05; done; false; }
 put() { ottla produce t -K = -Z "$@"; }
 create() { ottla backup create a "$@"; }
+create_with() {
+    python3 "$TESTS/before_fetch.py" "$(declare -f); $1" ottla backup create --timeout 2m "${@:2}"
+}
 verify() { OTTLA_BOOTSTRAP=$HTTP ottla backup verify a "$@"; }
 found() { (verify -o ndjson || :) | jq -r '"\(.topic):\(.first)-\(.last):\(.problem)"'; }
 state() { ottla state digest -o ndjson "$@" | jq -r .digest; }
@@ -54,11 +58,12 @@ fn run(folder: &TempDir, script: &str) {
 
 #[test]
 fn a_backup_that_was_killed_is_none_and_the_next_ones_copy_only_the_rest() {
-    require!(JQ);
+    require!(JQ, PYTHON3);
+    // The first fetch from offset 2400 on comes after the first object and before the second.
     let script = r#"ottla topic create t -p 1
         ottla bench produce t --size 10KiB --records 3600
-        ottla backup create a --rate 8MiB &
-        await 'ls a/topics/*/0/*.records'; kill -9 $!
+        crash() { if ((OFFSET >= 2400)); then await 'ls a/topics/*/0/*.records'; kill -9 $PID; fi; }
+        code=0; create_with crash a || code=$?; [ $code = 137 ]
         says 3 'no finished backup' verify
         create -o ndjson | jq -e '.new_bytes > 0 and .new_bytes < 21e6'
         says 0 '0 new objects' create
@@ -132,7 +137,7 @@ fn a_key_whose_tombstone_came_and_went_between_two_backups_stays_deleted() {
             -c segment.ms=1 -c min.cleanable.dirty.ratio=0
         put gone=1 kept=1; first=$(create -o ndjson | jq -r .time); put gone=
         ottla topic config t --set delete.retention.ms=0
-        await 'put more=1; ottla consume t -e -f "%k\n" >keys; ! grep gone keys'
+        await 'put more=1; ottla consume t -e -f "%k\n" >keys && ! grep gone keys'
         ottla topic config t --reset delete.retention.ms
         create; verify; found | is ''; back r
         ottla backup restore a --topics t --rename t=old --at $first
@@ -206,37 +211,31 @@ fn a_store_whose_certificate_is_not_trusted_is_refused_with_the_way_to_trust_it(
 
 #[test]
 fn a_copy_that_retention_or_compaction_overtakes_ends_with_a_later_moment() {
-    require!(CURL, JQ);
-    let begin = r#"ottla topic create t -p 1 -c cleanup.policy=compact,delete -c segment.ms=1 \
+    require!(JQ, PYTHON3);
+    // The rate limits a fetch to fewer bytes than the first record has, so another fetch follows.
+    let script = r#"ottla topic create t -p 1 -c cleanup.policy=compact,delete -c segment.ms=1 \
             -c min.cleanable.dirty.ratio=0
         put a=$(printf %08000d 0); put b=old; put c=1
-        ottla backup create a --rate 8KiB &
-        await 'curl -s $HTTP/metrics | grep "bytesout_total{topic=.t.} [1-9]"'
-        kill -STOP $! || :"#;
-    // If the machine is too busy to stop the backup in time, the backup is exact for an earlier
-    // time.
-    let end = r#"kill -CONT $! || :; wait $!
-        ottla backup restore a --rename t=r
-        [ $(state r) = $(state t) ] || ottla consume r -e | grep old"#;
+        once() { if [ $OFFSET = 1 ] && [ ! -e overtaken ]; then overtake; touch overtaken; fi; }
+        create_with once a --rate 30KiB; ls overtaken
+        ottla backup restore a --rename t=r; state r | is "$(state t)""#;
     for overtake in [
         "ottla topic trim t --before 2 --yes",
-        "await 'put b=new; ottla consume t -e >values; ! grep old values'",
+        "await 'put b=new; ottla consume t -e >values && ! grep old values'",
     ] {
-        run(&tempdir().unwrap(), &[begin, overtake, end].join("\n"));
+        let script = format!("overtake() {{ {overtake}; }}\n{script}");
+        run(&tempdir().unwrap(), &script);
     }
 }
 
 #[test]
 fn a_backup_that_cannot_be_restored_does_not_succeed() {
-    require!(JQ);
+    require!(PYTHON3);
+    // Each attempt needs the only record of the log, and a new one replaces it before each fetch.
     let script = r#"says 3 'no topic to back up' create
-        ottla topic create t -p 1
-        while put k=$(printf %04000d 0); do :; done >/dev/null 2>&1 &
-        await 'ottla consume t -n 1 --offset 20'
-        while end=$(ottla state window t -o ndjson | jq -r .to); do
-            ottla topic trim t --before $((${end#0:} - 10)) --yes
-        done >/dev/null 2>&1 &
-        says 1 'deleted before they were copied' create --rate 8KiB
+        ottla topic create t -p 1; put k=v
+        replace() { ottla topic trim t --before end --yes; put k=v; }
+        says 1 'deleted before they were copied' create_with replace a
         says 3 'no finished backup' verify"#;
     run(&tempdir().unwrap(), script);
 }
@@ -288,6 +287,7 @@ fn a_backup_of_the_whole_cluster_names_the_topics_that_can_be_undeleted() {
 #[test]
 fn a_bucket_with_locks_encryption_and_rotating_credentials_takes_backups() {
     require!(JQ, OPENSSL, PYTHON3);
+    // The keys expire while the backup waits for a fetch, so no request to the bucket is under way.
     let script = r#"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=sts \
             -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1 \
             -keyout sts.key -out sts.pem
@@ -300,7 +300,8 @@ fn a_bucket_with_locks_encryption_and_rotating_credentials_takes_backups() {
         says 5 'no credentials' ottla backup create $bucket
         export AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE=token
         says 5 'demands encryption' ottla backup create 's3://b/a?retries=0'
-        : >keys; ottla backup create $bucket --rate 4KiB; [ $(wc -l <keys) -gt 1 ]
+        expire() { if [ ! -e expired ]; then sleep 1.1; cp keys expired; : >keys; fi; }
+        : >keys; create_with expire $bucket; [ -s expired ]; [ -s keys ]
 
         unset "${!AWS_CONTAINER_@}"
         export AWS_WEB_IDENTITY_TOKEN_FILE=token AWS_ROLE_ARN=archiver

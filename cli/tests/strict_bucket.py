@@ -2,8 +2,9 @@
 """A stand-in for S3 and for the services that give out its credentials, on loopback.
 
 The bucket demands what one with Object Lock and enforced encryption does, and has no bulk delete.
-Every key that is given out is valid for two seconds. The file `no-delete` takes that right away.
-It writes its plain and its TLS port to `ports`, and each key to `keys`.
+The file `no-delete` takes away the right to delete. The program writes its plain and its TLS port
+to `ports`, and each key to `keys`. It tells clients that a key expires within a second, but accepts
+the key until the test removes it from that file, so a slow request does not fail.
 """
 
 import base64
@@ -12,21 +13,20 @@ import json
 import ssl
 import threading
 import time
+import uuid
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 OBJECTS: dict[str, bytes] = {}
-EXPIRY: dict[str, float] = {}
 DATE = "Thu, 01 Jan 2026 00:00:00 GMT"
 
 
 def new_credentials() -> dict[str, str]:
-    key = f"key{len(EXPIRY)}"
-    EXPIRY[key] = time.time() + 2
+    key = uuid.uuid4().hex
     with Path("keys").open("a") as keys:
         print(key, file=keys)
-    expiration = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(EXPIRY[key] - 1))
+    expiration = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + 1))
     return {"AccessKeyId": key, "SecretAccessKey": "s", "Expiration": expiration}
 
 
@@ -70,7 +70,7 @@ class Handler(BaseHTTPRequestHandler):
             text = "".join(f"<{tag}>{value}</{tag}>" for tag, value in fields.items())
             result = "AssumeRoleWithWebIdentityResult"
             self.answer(200, f"<R><{result}><Credentials>{text}</Credentials></{result}></R>")
-        elif EXPIRY.get(key, 0) < time.time():
+        elif key not in Path("keys").read_text().split():
             self.refuse(403, "ExpiredToken", "The token has expired")
         elif "list-type" in query:
             self.answer(200, listing(query))
