@@ -271,7 +271,7 @@ fn events_that_only_the_tier_has_are_folded() {
     let sh = Shell::on(folder, &settings);
     sh.run(
         "create t -p 1 -c remote.storage.enable=true -c local.retention.ms=1 -c segment.ms=1
-        put t a=1 b=2; put t a=3 --transactional-id x
+        put t a=1 b=2; put t a=3 --transactional-id x; ends_at t 0:4
         await '[ ! -e data/t-0/00000000000000000000.log ]'; ls data/t-0; put t a=5",
     );
     sh.prints("dump t --fold sum:value", "a=9 b=2");

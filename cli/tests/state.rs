@@ -411,11 +411,12 @@ fn retention_waits_with_a_tombstone_until_the_older_value_has_expired() {
     require!(JQ);
     let settings = ["log.retention.check.interval.ms=100"];
     let shell = Shell::on(tempfile::tempdir().unwrap(), &settings);
-    let script = r#"create t -p 2 -c cleanup.policy=compact,delete -c retention.ms=2000
+    let script = r#"create t -p 2 -c cleanup.policy=compact,delete
         keys() { ottla consume t -p $1 -e -f '%k\n'; }
         ottla produce t -p 0 -f '%d %k=%v' "$(date -d '10 min' +%s000) young=1"
         put t -p 0 closed=900; put t -p 1 early=1; put t -p 1 closed=
-        await '! keys 1 | grep early'
+        sleep 0.01; ottla topic config t --set retention.ms=1 >/dev/null
+        await 'keys 1 >left && ! grep early left'
         dump t; keys 1"#;
     shell.prints(script, "young=1\nclosed");
     shell.run("ottla topic trim t:0 --before end --yes");
@@ -434,6 +435,7 @@ fn compaction_does_not_keep_a_value_from_retention_until_its_tombstone_has_gone(
             -c segment.ms=1000 -c min.cleanable.dirty.ratio=0
         put t -p 0 closed=900; put t -p 1 closed=
         await 'put t -p 0 busy=1; [ -z "$(ottla consume t -e -f %k | sed s/busy//g)" ]'
+        ottla topic config t --set retention.ms=-1 >/dev/null; put t -p 0 busy=1
         dump t"#;
     shell.prints(script, "busy=1");
 }
@@ -482,6 +484,7 @@ fn a_row_of_a_history_names_the_time_of_its_value_also_for_the_empty_key() {
     let shell = Shell::new();
     let script = r#"create t -p 1
         for value in 900 850 0; do ottla produce t -k '' $value --transactional-id one; done
+        ends_at t 0:6
         for since in $(curl -s $HTTP/state/t/keys//history | jq .since); do
             curl -s "$HTTP/state/t/keys/?at=$since" | jq -r .value
         done | paste -sd' '

@@ -76,6 +76,8 @@ fn a_command_between_two_topics_works_on_each_record_once() {
     assert_eq!(code, Some(1));
     assert!(said.contains("E1309"), "{said}");
     assert_eq!(transact(&["sed", "s/^/m/"]).0, Some(0));
+    // A broker confirms a commit before its markers are written, if they take more than a second.
+    until(|| lines(&broker, "out", "read_committed").len() >= 4);
     assert_eq!(
         lines(&broker, "out", "read_committed"),
         ["n1", "n2", "n3", "m4"]
