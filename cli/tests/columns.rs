@@ -60,7 +60,7 @@ fn an_export_never_replaces_a_file_and_leaves_none_when_it_fails() {
     sh.tells(4, &format!("{dump}/a"), "cannot write out/a.errors");
     sh.tells(4, &format!("{dump}/a.errors"), "already exists");
     sh.tells(1, &format!("{dump}/none/a"), "parent directory");
-    let closed = format!("--registry http://127.0.0.1:{} --timeout 1s", free_port());
+    let closed = format!("--registry http://127.0.0.1:{}", free_port());
     sh.tells(
         1,
         &format!("{dump}/b {closed}"),

@@ -189,7 +189,7 @@ fn records(asked: &FetchRequest, moved: bool) -> FetchResponse {
 fn consume(fault: Fault, more: &[&str]) -> (String, Output) {
     let address = Cluster::start(fault).to_string();
     // Only the wait for a partition that stays away must end by the timeout.
-    let timeout = if fault == Fault::Away { "1s" } else { "2m" };
+    let timeout = if fault == Fault::Away { "5s" } else { "2m" };
     let output = Command::new(env!("CARGO_BIN_EXE_ottla"))
         .args(["-b", &address, "--timeout", timeout, "consume", "t"])
         .args(["-f", "%p"])

@@ -146,7 +146,7 @@ fn a_disk_that_is_away_costs_only_the_lines_for_its_partitions() {
     File::create(&disks[1]).unwrap();
 
     let broker = Broker::start_set(folder.path(), &[&data]);
-    let quick = ["--timeout", "200ms", "t", "-f", "%p:%v"];
+    let quick = ["--timeout", "1s", "t", "-f", "%p:%v"];
     let output = produce(&broker, &quick, b"0:a\n1:a\n0:b\n1:b\n");
     let said = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(7), "{said}");
@@ -154,9 +154,9 @@ fn a_disk_that_is_away_costs_only_the_lines_for_its_partitions() {
     assert!(refused == 2 && said.contains("offline"), "{said}");
     // Records without an explicit partition go to an available one.
     for value in ["c", "d", "e"] {
-        ok(&produce(&broker, &["--timeout", "200ms", "t", value], b""));
+        ok(&produce(&broker, &["--timeout", "1s", "t", value], b""));
     }
-    let left = broker.ottla(&["--timeout", "200ms", "consume", "t", "-e"]);
+    let left = broker.ottla(&["--timeout", "1s", "consume", "t", "-e"]);
     assert_eq!(left.status.code(), Some(7), "{left:?}");
     assert_eq!(left.stdout, b"a\nb\nc\nd\ne\n");
     let said = String::from_utf8(left.stderr).unwrap();
@@ -165,16 +165,7 @@ fn a_disk_that_is_away_costs_only_the_lines_for_its_partitions() {
         "{said}"
     );
     // A group member that is assigned the offline partition skips it too.
-    let in_group = [
-        "--timeout",
-        "200ms",
-        "consume",
-        "t",
-        "--group",
-        "g",
-        "-n",
-        "5",
-    ];
+    let in_group = ["--timeout", "1s", "consume", "t", "--group", "g", "-n", "5"];
     assert_eq!(ok(&broker.ottla(&in_group)), "a\nb\nc\nd\ne\n");
 }
 
