@@ -9,6 +9,7 @@
 pub mod batch;
 pub mod clients;
 pub mod cluster;
+pub mod gate;
 pub mod group_wire;
 pub mod groups;
 pub mod harness;

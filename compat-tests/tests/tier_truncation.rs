@@ -2,6 +2,7 @@
 //! time, or be refused.
 
 use anyhow::{Context as _, Result, ensure};
+use ottla_compat_tests::gate::Gate;
 use ottla_compat_tests::rust_client::{self as client, Record, value_record};
 use ottla_compat_tests::tier::{files, releases, with_tier};
 use ottla_compat_tests::upgrade::{ottla, ottla_ok};
@@ -11,6 +12,7 @@ use ottla_testkit::wait::{eventually, until_true};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 use tempfile::TempDir;
 
 const TIERED: &[(&str, &str)] = &[
@@ -87,6 +89,15 @@ impl Source {
     fn restart(self) -> Result<Source> {
         let broker = Broker::start(self.broker.stop()?)?;
         Ok(Source { broker, ..self })
+    }
+
+    /// Restarts the broker behind a gate that stops readers at the first record of `history`.
+    fn behind_gate(self, history: &'static str) -> Result<(Source, Arc<Gate>)> {
+        let settings = self.broker.stop()?;
+        let gate = Gate::start(settings.port, history)?;
+        let listener = format!("PLAINTEXT://{}", gate.address);
+        let broker = Broker::start(settings.with("advertised.listeners", listener))?;
+        Ok((Source { broker, ..self }, gate))
     }
 
     /// Restarts the broker, and returns a copy of its data directory.
@@ -499,7 +510,7 @@ fn verify_reports_what_only_a_tiered_log_needs() -> Result<()> {
 #[test]
 fn a_truncation_during_the_copy_leaves_the_topic_out_and_a_restart_does_not() -> Result<()> {
     for truncates in [true, false] {
-        let source = Source::start(&[])?;
+        let (source, gate) = Source::start(&[])?.behind_gate("held back")?;
         client::create_topic(source.broker.bootstrap(), "a", 1, &[])?;
         client::produce(
             source.broker.bootstrap(),
@@ -508,30 +519,27 @@ fn a_truncation_during_the_copy_leaves_the_topic_out_and_a_restart_does_not() ->
             &[value_record(b"a")],
             &[],
         )?;
-        source.produce("a", 0..40)?;
+        source.produce("a", 0..10)?;
+        source.produce("held back", 10..40)?;
+        // The rate limits a fetch to seven records, so the gate stops the copy far below offset 38.
         let create = Command::new(ottla_binary()?)
-            .args("backup create --topics a|t --rate 4KiB --timeout 60s -b".split(' '))
-            .arg(source.broker.bootstrap())
+            .args("backup create --topics a|t --rate 16KiB --timeout 60s -b".split(' '))
+            .arg(gate.address.to_string())
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::piped())
             .spawn()?;
-        let signal = |name| {
-            run_ok(
-                Command::new("kill").arg(name).arg(create.id().to_string()),
-                b"",
-            )
-        };
-        // The small topic is stored first, and the rate leaves seconds for the other one.
-        until_true("the copy has begun", || Ok(!source.objects().is_empty()))?;
-        signal("-STOP")?;
+        gate.wait_until_reached()?;
+        until_true("only the small topic is stored", || {
+            Ok(source.objects().len() == 1)
+        })?;
         let source = if truncates {
             source.truncate(38)
         } else {
             source.restart()
         };
         let source = source.and_then(|it| it.produce("b", 0..5).map(|()| it));
-        signal("-CONT")?;
+        gate.open();
         let (source, output) = (source?, create.wait_with_output()?);
         let text = String::from_utf8_lossy(&output.stderr);
         if truncates {
