@@ -214,39 +214,76 @@ fn send_without_reading(bootstrap: &str) -> Result<()> {
     bail!("a client that never reads may go on")
 }
 
+/// Sends one byte of a large request every 100 ms, until the broker closes the connection.
+fn send_slowly(bootstrap: &str) -> Result<()> {
+    let mut slow = Raw::connect(bootstrap)?;
+    let began = Instant::now();
+    let mut bytes = 10_000i32.to_be_bytes().into_iter();
+    while began.elapsed() < TIMEOUT {
+        if slow.send(&[bytes.next().unwrap_or(0)]).is_err() {
+            return Ok(());
+        }
+        pace(Duration::from_millis(100));
+    }
+    bail!("a slow sender may go on")
+}
+
+/// Checks that a silent connection stays open for `idle`, and that an older, busy one outlives it.
+fn stay_silent(bootstrap: &str, idle: Duration) -> Result<()> {
+    let mut last_sent = Instant::now();
+    let mut busy = Raw::connect(bootstrap)?;
+    std::thread::scope(|scope| {
+        let silent = scope.spawn(|| time_to_close(bootstrap));
+        let mut is_over = false;
+        while !is_over {
+            is_over = silent.is_finished();
+            let now = Instant::now();
+            if let Err(error) = busy.call(&wire::metadata_request(1)) {
+                // After a stall of that length, the broker rightly closes this connection too.
+                let has_stalled = last_sent.elapsed() >= idle && busy.is_closed_by_peer();
+                ensure!(has_stalled, "the busy connection: {error}");
+                break;
+            }
+            last_sent = now;
+            pace(Duration::from_millis(5));
+        }
+        let took = silent.join().expect("the silent client does not panic")?;
+        ensure!(took >= idle, "idle: {took:?}");
+        Ok(())
+    })
+}
+
 #[test]
 fn idle_slow_and_deaf_connections_are_each_cut_off_after_their_own_time() -> Result<()> {
-    let mut broker = Broker::start_fresh(|settings| {
-        settings
-            .with("connections.max.idle.ms", 1_500)
-            .with("ottla.slow.sender.timeout.ms", 700)
-            .with("ottla.slow.reader.timeout.ms", 1_000)
-    })?;
-    client::create_topic(broker.bootstrap(), "t", 1, &[])?;
-    unharmed(&mut broker, |bootstrap| {
-        let took = time_to_close(bootstrap)?;
-        ensure!(took >= Duration::from_millis(1_400), "idle: {took:?}");
-        let mut slow = Raw::connect(bootstrap)?;
-        let began = Instant::now();
-        let mut bytes = 10_000i32.to_be_bytes().into_iter();
-        // Send one byte every 100 ms, so the connection is never idle and the request never
-        // completes.
-        while began.elapsed() < TIMEOUT {
-            if slow.send(&[bytes.next().unwrap_or(0)]).is_err() {
-                return Ok(());
-            }
-            pace(Duration::from_millis(100));
-        }
-        bail!("a slow sender may go on")
-    })?;
+    const IDLE: &str = "connections.max.idle.ms";
+    const SENDER: &str = "ottla.slow.sender.timeout.ms";
+    const READER: &str = "ottla.slow.reader.timeout.ms";
+    // Each broker has only one short timeout, so no other one can expire first.
+    let start = |key: &str, timeout_ms: u32| {
+        Broker::start_fresh(|settings| {
+            settings
+                .with(IDLE, 3_600_000)
+                .with(SENDER, 3_600_000)
+                .with(READER, 3_600_000)
+                .with(key, timeout_ms)
+        })
+    };
     // The broker counts a connection after it has closed it.
-    for reason in ["idle", "slow_sender"] {
-        until_true(reason, || Ok(closed_for(&broker, reason)? > 0))?;
-    }
-    // If this thread stalls within a request, the broker rightly closes for another reason.
-    until_true("a slow reader is counted", || {
-        send_without_reading(broker.bootstrap())?;
-        Ok(closed_for(&broker, "slow_reader")? > 0)
-    })?;
+    let counts =
+        |broker: &Broker, reason: &str| until_true(reason, || Ok(closed_for(broker, reason)? > 0));
+    let broker = start(IDLE, 1_500)?;
+    stay_silent(broker.bootstrap(), Duration::from_millis(1_400))?;
+    counts(&broker, "idle")?;
+
+    let mut broker = start(SENDER, 700)?;
+    client::create_topic(broker.bootstrap(), "t", 1, &[])?;
+    unharmed(&mut broker, send_slowly)?;
+    counts(&broker, "slow_sender")?;
+    assert_serves(broker.bootstrap(), "t")?;
+
+    let broker = start(READER, 1_000)?;
+    client::create_topic(broker.bootstrap(), "t", 1, &[])?;
+    send_without_reading(broker.bootstrap())?;
+    counts(&broker, "slow_reader")?;
     assert_serves(broker.bootstrap(), "t")
 }
