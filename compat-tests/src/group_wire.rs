@@ -137,7 +137,8 @@ pub struct Join {
 impl Default for Join {
     fn default() -> Join {
         Join {
-            session_ms: 10_000,
+            // These members send no regular heartbeats, so a session has to outlast its test.
+            session_ms: 300_000,
             rebalance_ms: 10_000,
             protocol_type: "consumer".to_owned(),
             protocols: vec![("range".to_owned(), subscription("t"))],

@@ -444,18 +444,29 @@ fn a_member_that_never_syncs_is_put_out_and_the_others_go_on() -> Result<()> {
         let mut other = Raw::connect(bootstrap)?;
         let who = Who::in_group("never-syncs");
         let wanted = Join {
-            session_ms: 30_000,
             rebalance_ms: 3_000,
             ..Join::default()
         };
-        let first = group::alone(&mut leader, &who, &wanted)?;
+        // A group uses the longest rebalance timeout of its members. The short one therefore
+        // applies only from the leader's second join until the other member's last join.
+        let patient = Join {
+            rebalance_ms: 300_000,
+            ..Join::default()
+        };
+        let first = group::alone(&mut leader, &who, &patient)?;
         // The second member joins. The first rejoins, becomes leader, and then sends nothing more.
         let id = group::join_once(&mut other, &who, &wanted)?.member;
         let second = who.clone().member(&id);
-        let began = Instant::now();
         other.send(&group::join_request(&second, &wanted).framed())?;
+        until_true("the second member has begun a rebalance", || {
+            Ok(group::heartbeat(&mut leader, &first)? == REBALANCE_IN_PROGRESS)
+        })?;
+        let began = Instant::now();
         let rejoined = group::join_once(&mut leader, &first, &wanted)?;
-        ensure!(rejoined.code == 0, "{rejoined:?}");
+        ensure!(
+            rejoined.code == 0 && rejoined.members.len() == 2,
+            "{rejoined:?}"
+        );
         let joined = group::joined(group::receive(&mut other)?)?;
         ensure!(joined.code == 0, "{joined:?}");
         let second = second.generation(joined.generation);
@@ -466,7 +477,7 @@ fn a_member_that_never_syncs_is_put_out_and_the_others_go_on() -> Result<()> {
         );
         let waited = began.elapsed();
         ensure!(waited > Duration::from_secs(2), "put out after {waited:?}");
-        let again = group::join_once(&mut other, &second, &wanted)?;
+        let again = group::join_once(&mut other, &second, &patient)?;
         ensure!(again.code == 0 && again.leader == id, "{again:?}");
         let second = second.generation(again.generation);
         let (code, assignment) = group::sync(&mut other, &second, &[(&id, b"all")])?;
