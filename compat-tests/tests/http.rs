@@ -6,6 +6,7 @@ use ottla_testkit::wait::until;
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
+use std::sync::mpsc;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -164,7 +165,10 @@ fn small_portions_bring_each_record_once_and_what_is_not_committed_comes_again()
     require!(CURL);
     let (_broker, http) = start(3, json!({}))?;
     http.post("/produce/t", numbered(0..30, 3), 200);
-    let take = |max: i32| numbers(&http.get(&format!("/consume/t?group=g&max={max}"))["messages"]);
+    let take = |max: i32| {
+        let path = format!("/consume/t?group=g&max={max}&timeout_ms=30000");
+        numbers(&http.get(&path)["messages"])
+    };
     let mut taken: Vec<i64> = (0..3).flat_map(|_| take(2)).collect();
     assert_eq!(taken, [0, 3, 1, 4, 2, 5], "partitions take turns");
     assert_eq!(
@@ -172,11 +176,14 @@ fn small_portions_bring_each_record_once_and_what_is_not_committed_comes_again()
         200
     );
     assert_eq!(take(7).len(), 7);
-    let again = json!({"consumer_id": "http", "topics": ["t"], "idle_timeout_ms": 3000});
+    let again = json!({"consumer_id": "http", "topics": ["t"]});
     http.post("/consumers/g", again, 200);
     taken.extend(take(100));
     taken.sort_unstable();
     assert_eq!(taken, Vec::from_iter(0..30));
+    // The consumer gets a short idle timeout only when no further request needs it.
+    let brief = json!({"consumer_id": "http", "topics": ["t"], "idle_timeout_ms": 3000});
+    http.post("/consumers/g", brief, 200);
     until(|| http.get("/admin/consumer-groups/g")["state"] == "Empty");
     http.post("/consumers/g/http/offsets", json!({}), 404);
     Ok(())
@@ -307,10 +314,18 @@ fn any_broker_serves_the_cluster_and_a_leader_that_freezes_or_dies_costs_no_requ
     cluster.wait_until_whole("t")?;
     let take = || numbers(&two.get("/consume/t?group=g")["messages"]);
     let mut taken = BTreeSet::from_iter(take());
+    // The writer continues until the kill, and then for twenty more rounds.
+    let (report_kill, killed) = mpsc::channel();
     let writer = std::thread::spawn(move || {
-        for round in 2..60 {
+        let (mut round, mut end) = (2, i64::MAX);
+        while round < end {
             one.post("/produce/t", numbered(round * 3..round * 3 + 3, 3), 200);
+            round += 1;
+            if killed.try_recv().is_ok() {
+                end = round + 20;
+            }
         }
+        end
     });
     let mut has = |count: usize| {
         taken.extend(take());
@@ -318,10 +333,11 @@ fn any_broker_serves_the_cluster_and_a_leader_that_freezes_or_dies_costs_no_requ
     };
     until(|| has(15));
     cluster.take(3)?.kill()?;
-    writer.join().unwrap();
-    until(|| has(180));
+    report_kill.send(())?;
+    let rounds = writer.join().unwrap();
+    until(|| has(rounds as usize * 3));
     for partition in 0..3 {
-        let expected = (i64::from(partition)..180).step_by(3);
+        let expected = (i64::from(partition)..rounds * 3).step_by(3);
         assert_eq!(
             stored(&cluster.bootstrap, partition),
             Vec::from_iter(expected)
@@ -334,7 +350,7 @@ fn any_broker_serves_the_cluster_and_a_leader_that_freezes_or_dies_costs_no_requ
     });
     assert_eq!(
         one.get("/admin/topics/t")["partitions"][2]["end_offset"],
-        60
+        rounds
     );
     let overview = one.get("/api/v1/cluster");
     assert_eq!(overview["verdict"], "degraded");
