@@ -1,6 +1,8 @@
 // A source connector of Kafka Connect that supports exactly-once: it writes the numbers from 0 up
-// to `count` to `topic`, and its source offset is the next number.
+// to `count` to `topic`, and its source offset is the next number. It writes the last `withheld`
+// numbers only when `release.file` exists.
 
+import java.io.File;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
@@ -42,7 +44,10 @@ public final class NumberSource extends SourceConnector {
     public ConfigDef config() {
         return new ConfigDef()
             .define("topic", ConfigDef.Type.STRING, ConfigDef.Importance.HIGH, "Written to.")
-            .define("count", ConfigDef.Type.LONG, ConfigDef.Importance.HIGH, "How many numbers.");
+            .define("count", ConfigDef.Type.LONG, ConfigDef.Importance.HIGH, "How many numbers.")
+            .define("withheld", ConfigDef.Type.LONG, ConfigDef.Importance.HIGH, "How many wait.")
+            .define("release.file", ConfigDef.Type.STRING, ConfigDef.Importance.HIGH,
+                "The file that they wait for.");
     }
 
     @Override
@@ -55,6 +60,8 @@ public final class NumberSource extends SourceConnector {
         private static final Map<String, String> PARTITION = Map.of("source", "numbers");
         private String topic;
         private long count;
+        private long withheld;
+        private File releaseFile;
         private long next;
 
         @Override
@@ -66,6 +73,8 @@ public final class NumberSource extends SourceConnector {
         public void start(Map<String, String> settings) {
             topic = settings.get("topic");
             count = Long.parseLong(settings.get("count"));
+            withheld = Long.parseLong(settings.get("withheld"));
+            releaseFile = new File(settings.get("release.file"));
             Map<String, Object> offset = context.offsetStorageReader().offset(PARTITION);
             next = offset == null ? 0 : (Long) offset.get("next");
         }
@@ -75,7 +84,8 @@ public final class NumberSource extends SourceConnector {
             // Slow enough to be killed in the middle.
             Thread.sleep(5);
             List<SourceRecord> records = new ArrayList<>();
-            while (next < count && records.size() < 10) {
+            long end = releaseFile.exists() ? count : count - withheld;
+            while (next < end && records.size() < 10) {
                 String number = String.valueOf(next++);
                 records.add(new SourceRecord(PARTITION, Map.of("next", next), topic, 0,
                     Schema.STRING_SCHEMA, number));

@@ -22,6 +22,8 @@ use std::time::{Duration, Instant};
 
 /// The longest wait for the next part of the output; a start alone takes 10 s on a busy machine.
 const LIMIT: Duration = Duration::from_secs(120);
+/// The number of input records that a program gets only after its last kill.
+const WITHHELD: usize = 100;
 const MIRROR_MAKER: &str = "org.apache.kafka.connect.mirror.MirrorMaker";
 const SESSION_TIMEOUT: &str = "session.timeout.ms=6000\nheartbeat.interval.ms=1000\n";
 /// Before it joins, a Connect worker reads its offsets topic up to the high watermark, so it waits
@@ -84,11 +86,17 @@ impl Program {
     }
 
     /// Waits for `count` committed records in `output` and returns them. Meanwhile kills and
-    /// restarts the process at even intervals.
-    fn run_to_end(&mut self, output: &Output, count: usize) -> Result<Vec<Record>> {
+    /// restarts the process at even intervals. The process cannot finish before the last kill,
+    /// because only then does `release` supply the last [`WITHHELD`] records of its input.
+    fn run_to_end(
+        &mut self,
+        output: &Output,
+        count: usize,
+        release: impl FnOnce() -> Result<()>,
+    ) -> Result<Vec<Record>> {
         let began = Instant::now();
         for kill in 1..=kills() {
-            let part = count * kill / (kills() + 1);
+            let part = (count - WITHHELD) * kill / (kills() + 1);
             self.wait_until(|| Ok(output.written()? > part))?;
             println!(
                 "{}: {part} written after {:?}",
@@ -101,6 +109,7 @@ impl Program {
             ensure!(committed < count, "it was killed too late");
             self.running = self.java.spawn()?;
         }
+        release()?;
         let records = self.wait_for(output, count)?;
         println!("{}: finished after {:?}", output.topic, began.elapsed());
         Ok(records)
@@ -251,11 +260,13 @@ fn kafka_streams_counts_every_word_once_though_it_is_killed() -> Result<()> {
     client::create_topic(bootstrap, "words", 2, &[])?;
     let output = Output::create(bootstrap, "counts", 2)?;
     let mut expected = Counts::new();
-    produce_words(bootstrap, COUNT, &mut expected)?;
+    produce_words(bootstrap, COUNT - WITHHELD, &mut expected)?;
     let state = folder.path().join("state").display().to_string();
     let arguments = [bootstrap, &state];
     let mut program = Program::start(folder.path(), "kafka/cp", "WordCounter", &arguments)?;
-    ensure_counts(&program.run_to_end(&output, COUNT)?, &expected)
+    let release = || produce_words(bootstrap, WITHHELD, &mut expected);
+    let records = program.run_to_end(&output, COUNT, release)?;
+    ensure_counts(&records, &expected)
 }
 
 #[test]
@@ -409,10 +420,17 @@ fn kafka_connect_writes_every_number_once_though_its_worker_is_killed() -> Resul
     let main_class = "org.apache.kafka.connect.cli.ConnectDistributed";
     let arguments = [&*settings.to_string_lossy()];
     let mut program = Program::start(folder.path(), "kafka/cp", main_class, &arguments)?;
-    let connector =
-        format!(r#"{{"connector.class":"NumberSource","topic":"numbers","count":"{COUNT}"}}"#);
+    let release_file = folder.path().join("release");
+    let connector = serde_json::json!({
+        "connector.class": "NumberSource",
+        "topic": "numbers",
+        "count": COUNT.to_string(),
+        "withheld": WITHHELD.to_string(),
+        "release.file": release_file.display().to_string(),
+    });
+    let connector = connector.to_string();
     program.wait_until(|| Ok(put_connector(port, &connector)))?;
-    let records = program.run_to_end(&output, COUNT)?;
+    let records = program.run_to_end(&output, COUNT, || Ok(fs::write(&release_file, "")?))?;
     ensure_numbers(&records, COUNT)
 }
 
@@ -451,7 +469,7 @@ fn mirror_maker_copies_every_record_once_and_the_groups_offset_though_it_is_kill
     let (first, second) = (first.bootstrap(), second.bootstrap());
     client::create_topic(first, "copied", 1, &[])?;
     let output = Output::create(second, "copied", 1)?;
-    client::produce(first, "copied", 0, &numbers(0..COUNT), &[])?;
+    client::produce(first, "copied", 0, &numbers(0..COUNT - WITHHELD), &[])?;
     let settings = folder.path().join("mirror.properties");
     // Exactly-once mode needs the workers' internal REST server.
     let once = "second.exactly.once.source.support=enabled\n\
@@ -459,7 +477,9 @@ fn mirror_maker_copies_every_record_once_and_the_groups_offset_though_it_is_kill
     fs::write(&settings, mirror_settings(first, second) + once)?;
     let arguments = [&*settings.to_string_lossy()];
     let mut program = Program::start(folder.path(), "kafka/mirror", MIRROR_MAKER, &arguments)?;
-    let records = program.run_to_end(&output, COUNT)?;
+    let withheld = numbers(COUNT - WITHHELD..COUNT);
+    let release = || client::produce(first, "copied", 0, &withheld, &[]).map(drop);
+    let records = program.run_to_end(&output, COUNT, release)?;
     ensure_numbers(&records, COUNT)?;
 
     // The group has read everything on the first broker, and must resume at that position on the
