@@ -4,7 +4,8 @@
 
 use anyhow::{Context as _, Result, bail, ensure};
 use ottla_compat_tests::power;
-use ottla_compat_tests::rust_client::{self as client, Producer, value_record};
+use ottla_compat_tests::rust_client::{self as client, value_record};
+use ottla_compat_tests::wire::{self, Raw};
 use ottla_testkit::broker::{Broker, Settings};
 use ottla_testkit::needs::not_checked;
 use ottla_testkit::process::{run, wait};
@@ -16,7 +17,8 @@ use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
+
+const KAFKA_STORAGE_ERROR: i16 = 56;
 
 /// Starts a broker that must fail to start, and returns its log output.
 fn expect_refusal(settings: &Settings) -> Result<String> {
@@ -165,23 +167,28 @@ fn mount_ext4<'a>(folder: &Path, at: &'a Path, mib: u32) -> Result<Option<Mount<
     Ok(mounted.then_some(Mount(at)))
 }
 
+/// Sends one record, and returns its offset, or `None` if the broker refuses it with a storage
+/// error. A client library would retry until its timeout, which a slow broker also causes.
+fn offer(bootstrap: &str, topic: &str, partition: i32, value: &[u8]) -> Result<Option<i64>> {
+    let request = wire::produce_request(topic, partition, &wire::record_batch(&[value]));
+    match wire::produce_result(&Raw::connect(bootstrap)?.call(&request)?, topic)? {
+        (0, offset) => Ok(Some(offset)),
+        (KAFKA_STORAGE_ERROR, _) => Ok(None),
+        (code, _) => bail!("{topic}-{partition} answered {code}"),
+    }
+}
+
 /// Produces until the disk is full, and returns the acknowledged records.
 fn fill(bootstrap: &str, topic: &str, mib: u32) -> Result<Vec<(i64, Vec<u8>)>> {
-    let producer = Producer::new(
-        bootstrap,
-        &[("acks", "all"), ("message.timeout.ms", "4000")],
-    )?;
+    let mut acknowledged = Vec::new();
     for index in 0..mib * 2 {
         let mut value = vec![7; 500_000];
         value[..4].copy_from_slice(&index.to_be_bytes());
-        producer.send_value(topic, 0, &value)?;
+        if let Some(offset) = offer(bootstrap, topic, 0, &value)? {
+            acknowledged.push((offset, value));
+        }
     }
-    producer.flush(Duration::from_secs(60))?;
-    let deliveries = producer.deliveries.all();
-    let acknowledged = deliveries
-        .into_iter()
-        .filter_map(|delivery| Some((delivery.offset.ok()?, delivery.value.to_vec())));
-    Ok(acknowledged.collect())
+    Ok(acknowledged)
 }
 
 fn disk_state(broker: &Broker) -> Result<String> {
@@ -366,17 +373,12 @@ fn an_ext4_that_becomes_read_only_serves_readers_and_refuses_records() -> Result
     client::create_topic(&bootstrap, "t", 1, &[])?;
     client::produce(&bootstrap, "t", 0, &[value_record(b"before")], &[])?;
     make_read_only(&data)?;
-    let producer = Producer::new(
-        &bootstrap,
-        &[("acks", "all"), ("message.timeout.ms", "2000")],
-    )?;
-    producer.send_value("t", 0, b"refused")?;
-    producer.flush(client::TIMEOUT)?;
-    let refused = producer.deliveries.first_error();
-    ensure!(refused.is_some(), "acknowledged on a read-only disk");
+    let offset = offer(&bootstrap, "t", 0, b"refused")?;
+    ensure!(offset.is_none(), "acknowledged on a read-only disk");
+    wait_for_state(&broker, &["read-only"])?;
+    ensure!(offer(&bootstrap, "t", 0, b"refused again")?.is_none());
     ensure!(client::create_topic(&bootstrap, "new", 1, &[]).is_err());
     broker.assert_alive()?;
-    wait_for_state(&broker, &["read-only"])?;
     // A consumer's FindCoordinator request makes the broker try to create the offsets topic.
     for _ in 0..2 {
         let found = client::read_all(&bootstrap, "t", 0)?;
@@ -423,23 +425,18 @@ fn a_disk_that_is_pulled_out_takes_only_its_partitions_along() -> Result<()> {
     }
     ensure!(first.join("t-0").exists() && second.join("t-1").exists());
     pull_out(&second)?;
-    let producer = Producer::new(
-        &bootstrap,
-        &[("acks", "all"), ("message.timeout.ms", "3000")],
-    )?;
-    producer.send_value("t", 1, b"lost")?;
-    producer.send_value("t", 0, b"kept")?;
-    producer.flush(client::TIMEOUT)?;
-    let deliveries = producer.deliveries.all();
-    let acknowledged = deliveries.iter().filter(|one| one.offset.is_ok());
-    let acknowledged: Vec<_> = acknowledged.map(|one| one.value.to_vec()).collect();
-    ensure!(acknowledged == [b"kept"], "{acknowledged:?}");
+    ensure!(offer(&bootstrap, "t", 1, b"lost")?.is_none());
+    ensure!(offer(&bootstrap, "t", 0, b"kept")?.is_some());
     broker.assert_alive()?;
-    let (status, body) = broker.http_get("/health")?;
-    ensure!(status == 200 && body.contains("is offline"), "{body}");
+    until_true("the directory is offline", || {
+        let (status, body) = broker.http_get("/health")?;
+        ensure!(status == 200, "{body}");
+        Ok(body.contains("is offline"))
+    })?;
     let (_, metrics) = broker.http_get("/metrics")?;
     let counted = "kafka_log_logmanager_offlinelogdirectorycount 1";
     ensure!(metrics.contains(counted), "{metrics}");
+    ensure!(offer(&bootstrap, "t", 1, b"lost again")?.is_none());
     client::create_topic(&bootstrap, "new", 2, &[])?;
     client::produce(&bootstrap, "new", 1, &[value_record(b"y")], &[])?;
     ensure!(client::read_all(&bootstrap, "t", 0)?.len() == 2);
@@ -506,21 +503,7 @@ fn a_full_disk_refuses_records_and_keeps_what_it_acknowledged() -> Result<()> {
     let mut broker = Broker::start(settings.clone())?;
     let bootstrap = broker.bootstrap().to_owned();
     client::create_topic(&bootstrap, "t", 1, &[])?;
-    let producer = Producer::new(
-        &bootstrap,
-        &[("acks", "all"), ("message.timeout.ms", "8000")],
-    )?;
-    for index in 0..120u32 {
-        let mut value = vec![7; 500_000];
-        value[..4].copy_from_slice(&index.to_be_bytes());
-        producer.send_value("t", 0, &value)?;
-    }
-    producer.flush(Duration::from_secs(60))?;
-    let deliveries = producer.deliveries.all();
-    let acknowledged: Vec<_> = deliveries
-        .iter()
-        .filter_map(|delivery| Some((delivery.offset.ok()?, delivery)))
-        .collect();
+    let acknowledged = fill(&bootstrap, "t", 60)?;
     ensure!(
         acknowledged.len() >= 20,
         "only {} fitted",
@@ -532,13 +515,10 @@ fn a_full_disk_refuses_records_and_keeps_what_it_acknowledged() -> Result<()> {
     // restarts.
     let check = |bootstrap: &str| -> Result<()> {
         let found = client::read_all(bootstrap, "t", 0)?;
-        for (offset, delivery) in &acknowledged {
+        for (offset, sent) in &acknowledged {
             let record = found.iter().find(|record| record.offset == *offset);
             let value = record.and_then(|record| record.value.as_deref());
-            ensure!(
-                value == Some(&delivery.value[..]),
-                "offset {offset} was acknowledged"
-            );
+            ensure!(value == Some(&sent[..]), "offset {offset} was acknowledged");
         }
         Ok(())
     };
