@@ -68,6 +68,15 @@ fn placed(disk: &Disk, topic: &str) -> (Vec<i32>, Vec<i32>) {
     })
 }
 
+/// Waits until the broker has noticed the stall.
+fn wait_until_hung(broker: &Broker) -> Result<()> {
+    let is_hung =
+        |line: &str| line.starts_with("ottla_log_directory_hung") && line.ends_with(" 1.0");
+    until_true("a directory is said to hang", || {
+        Ok(broker.http_get("/metrics")?.1.lines().any(is_hung))
+    })
+}
+
 /// Sends one record, and returns the error code and offset from the response.
 fn send(connection: &mut Raw, topic: &str, partition: i32, number: u64) -> Result<(i16, i64)> {
     let batch = wire::record_batch(&[number.to_string().as_bytes()]);
@@ -301,6 +310,7 @@ fn frozen(world: &World<'_>, disk: &Disk, producer: &Producer) -> Result<()> {
         producer.send_value("commit", on_disk[0], number.to_string().as_bytes())?;
         pace(Duration::from_millis(20));
     }
+    wait_until_hung(world.broker)?;
     world.requests.wait_for_open()?;
     drop(ice);
     world.wait_for_writes()?;
@@ -404,6 +414,7 @@ fn groups_whose_coordinators_are_elsewhere_go_on_while_a_disk_hangs() -> Result<
             });
         }
         let began = Instant::now();
+        wait_until_hung(&broker)?;
         until_true("ten groups commit while the disk is frozen", || {
             broker.http_get("/metrics")?;
             wire::api_versions(&bootstrap)?;

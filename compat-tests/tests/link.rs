@@ -1202,6 +1202,12 @@ fn three_brokers_follow_three_while_one_of_each_is_killed() -> Result<()> {
         producer.send_value("orders", number % 3, number.to_string().as_bytes())?;
         pace(Duration::from_millis(1));
         match number {
+            // Each kill must hit a link that is copying, with later records on their way.
+            200 | 500 => eventually(|| {
+                let copied = ottla(b, "consume orders -e")?.lines().count();
+                ensure!(copied > number as usize, "the copy has {copied} records");
+                Ok(())
+            })?,
             300 => drop(source.take(1)?.kill()?),
             600 => drop(copy.take(1)?.kill()?),
             _ => {}

@@ -6,6 +6,7 @@ use ottla_compat_tests::rust_client::{self as client, value_record};
 use ottla_testkit::broker::{Broker, Settings};
 use ottla_testkit::process::{run_ok, tracer_of};
 use ottla_testkit::require;
+use ottla_testkit::wait::until_true;
 use std::process::Command;
 use std::time::Duration;
 
@@ -58,6 +59,14 @@ fn partitions_are_served_as_their_logs_are_opened_and_ready_tells_how_many() -> 
         let bootstrap = bootstrap.clone();
         std::thread::spawn(move || client::create_topic(&bootstrap, "new", 1, &[]))
     };
+    until_true("the change is committed and cannot be applied", || {
+        let (_, page) = broker.http_get("/metrics")?;
+        let lag = page
+            .lines()
+            .find_map(|line| line.strip_prefix("ottla_metadata_lag_records "));
+        Ok(lag.is_some_and(|lag| lag != "0.0") || creating.is_finished())
+    })?;
+    ensure!(!creating.is_finished(), "the request has not waited");
     let tracer = tracer_of(broker.pid()?)?.context("the broker is traced")?;
     run_ok(
         Command::new("kill").args(["-KILL", &tracer.to_string()]),

@@ -151,7 +151,10 @@ fn a_cluster_that_has_moved_deletes_no_tiered_object_until_it_takes_over() -> Re
     let moved = Broker::start(moved)?;
     reports(&moved, "store_deletions_wait", true)?;
     let b = moved.bootstrap();
+    let indexed = || metric(moved.settings(), "ottla_tier_remote_objects");
+    until_true("the tier's index is loaded", || Ok(indexed()? > 0.0))?;
     ottla(&format!("topic trim t --before end --yes -b {b}"))?;
+    until_true("the tier needs no object", || Ok(indexed()? == 0.0))?;
     // After a plain restart, the objects would be gone by then.
     let_pass(Duration::from_secs(7));
     ensure!(!objects.is_empty() && remaining() == objects.len());
