@@ -2,9 +2,10 @@
 
 mod registry;
 
+use std::any::Any;
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::extract::State;
@@ -51,6 +52,10 @@ const TABLE_READS_MAX: usize = 4;
 /// The extractor that gives an unauthenticated route access to the node.
 pub(crate) type NodeExtractor = State<Arc<Node>>;
 
+/// Upgrades a `Weak<Broker>`. The closure hides that type from the compiler, which would otherwise
+/// prove `Send` and `Sync` for all of the broker's fields again in each async function.
+type WeakBroker = Box<dyn Fn() -> Option<Arc<Broker>> + Send + Sync>;
+
 /// The parts of a node that exist before its broker does.
 pub struct NodeParts {
     pub config: Arc<Config>,
@@ -79,7 +84,7 @@ pub(crate) struct Node {
     pub(crate) schema_writes: Permits<SCHEMA_REQUESTS_MAX>,
     pub(crate) tables: Option<Tables>,
     pub(crate) table_reads: Permits<TABLE_READS_MAX>,
-    broker: OnceLock<Weak<Broker>>,
+    broker: OnceLock<WeakBroker>,
     /// The address of the inter-broker listener. A controller-only node has none.
     pub(crate) kafka: Option<SocketAddr>,
 }
@@ -112,7 +117,8 @@ impl Node {
     }
 
     pub(crate) fn show(&self, broker: &Arc<Broker>) {
-        let _shown_already = self.broker.set(Arc::downgrade(broker));
+        let weak = Arc::downgrade(broker);
+        let _shown_already = self.broker.set(Box::new(move || weak.upgrade()));
     }
 
     /// Returns the address at which this node serves Kafka requests, or an error if it currently
@@ -128,7 +134,7 @@ impl Node {
     pub(crate) fn broker(&self) -> Answer<Arc<Broker>> {
         self.broker
             .get()
-            .and_then(Weak::upgrade)
+            .and_then(|upgrade| upgrade())
             .ok_or_else(not_ready)
     }
 
@@ -189,6 +195,14 @@ pub(crate) async fn run_blocking<T: Send + 'static>(
     permits: &Arc<Semaphore>,
     work: impl FnOnce() -> Answer<T> + Send + 'static,
 ) -> Answer<T> {
+    let done = run_boxed(permits, Box::new(|| Ok(Box::new(work()?)))).await?;
+    Ok(*done.downcast().expect("the result has the work's type"))
+}
+
+type BoxedWork = Box<dyn FnOnce() -> Answer<Box<dyn Any + Send>> + Send>;
+
+/// This is not generic, so that tokio's task is compiled once and not for each route.
+async fn run_boxed(permits: &Arc<Semaphore>, work: BoxedWork) -> Answer<Box<dyn Any + Send>> {
     let permit = Arc::clone(permits).acquire_owned().await;
     let done = tokio::task::spawn_blocking(move || {
         let _held_until_done = permit;
