@@ -17,7 +17,7 @@ use axum::extract::{self, FromRequest, FromRequestParts as _, RawPathParams, Req
 use axum::handler::Handler;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::{self, MethodRouter};
+use axum::routing::MethodRouter;
 use schemars::{JsonSchema, SchemaGenerator};
 use serde::de::{DeserializeOwned, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -93,7 +93,7 @@ impl<M: 'static, A: 'static, B: 'static, C: 'static, D: 'static, T: 'static> End
 macro_rules! methods {
     ($($method:ident)*) => {$(
         pub(crate) fn $method<X: EndsWithChange>(serve: impl Handler<X, App>) -> MethodRouter<App> {
-            routing::$method(serve)
+            crate::methods::$method(serve)
         }
     )*};
 }

@@ -9,7 +9,6 @@ mod tables;
 
 use axum::http::{Method, StatusCode, Uri};
 use axum::response::IntoResponse as _;
-use axum::routing::{get, head};
 use axum::{Json, Router};
 use schemars::SchemaGenerator;
 use serde::Deserialize;
@@ -17,6 +16,7 @@ use serde_json::{Value, json};
 
 use crate::app::App;
 use crate::input::{Path, Query};
+use crate::methods::{get, head};
 use crate::middleware;
 use crate::problem::Answer;
 use crate::route::{Api, JSON, route};

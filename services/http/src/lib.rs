@@ -24,6 +24,7 @@ mod limits;
 mod login;
 mod members;
 mod message;
+mod methods;
 mod middleware;
 mod openapi;
 mod permits;

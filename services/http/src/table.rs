@@ -8,7 +8,6 @@
 use axum::Json;
 use axum::http::HeaderMap;
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::{get, post as add};
 use ottla_security::acl::Operation;
 use schemars::SchemaGenerator;
 use serde_json::Value;
@@ -16,6 +15,7 @@ use serde_json::Value;
 use crate::change::{NoInputs, delete, patch, post, put};
 use crate::guard::Access;
 use crate::message::Message;
+use crate::methods::{get, post as add};
 use crate::problem::{PROBLEM_JSON, Problem};
 use crate::route::{Api, JSON, Route, route};
 use crate::routes::{

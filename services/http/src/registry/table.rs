@@ -4,7 +4,7 @@
 use axum::Json;
 use axum::http::Uri;
 use axum::response::IntoResponse as _;
-use axum::routing::{MethodRouter, delete, get, post, put};
+use axum::routing::MethodRouter;
 use ottla_registry::Error;
 use ottla_registry::bodies::{
     Config, ConfigChange, ContextId, ModeBody, NewSchema, Registered, SchemaText, SubjectVersion,
@@ -19,6 +19,7 @@ use super::refusal::{MEDIA, Refusal};
 use super::subjects::{Deletion, Normalize, One, Prefixed, Registration, Verbose, Versions};
 use super::{ids, settings, subjects};
 use crate::app::App;
+use crate::methods::{delete, get, post, put};
 use crate::openapi::document;
 use crate::route::{Api, Route, route};
 
