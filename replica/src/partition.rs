@@ -495,6 +495,15 @@ impl Partition {
         self.place.load_full().lock(&self.inner)
     }
 
+    #[cold]
+    fn leave_after_panic(&self, inner: &mut Inner, effects: &mut Effects) {
+        tracing::error!(
+            partition = ?self,
+            "the partition is offline after a panic in the broker"
+        );
+        self.leave(inner, LogSlot::Offline, effects);
+    }
+
     fn locked<T>(
         &self,
         mut inner: MutexGuard<'_, Inner>,
@@ -505,11 +514,7 @@ impl Partition {
         let was_behind_tier = inner.is_behind_tier;
         let end_before = inner.state.log_end();
         if std::mem::replace(&mut inner.busy, true) {
-            tracing::error!(
-                partition = ?self,
-                "the partition is offline after a panic in the broker"
-            );
-            self.leave(&mut inner, LogSlot::Offline, &mut effects);
+            self.leave_after_panic(&mut inner, &mut effects);
         }
         #[cfg(any(test, feature = "testing"))]
         self.context.visits.fetch_add(1, Ordering::Relaxed);

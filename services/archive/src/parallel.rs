@@ -1,10 +1,10 @@
 //! Runs the same work for many items on a few threads, because store requests spend most of their
 //! time waiting.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ottla_client::error::Outcome;
+use parking_lot::Mutex;
 
 /// The number of concurrent requests per job.
 pub(crate) const PARALLEL: usize = 4;
@@ -26,21 +26,33 @@ pub(crate) fn on_threads<I: Sync, S, T: Send>(
     begin: impl Fn() -> Outcome<S> + Sync,
     work: impl Fn(&mut S, &I) -> Outcome<T> + Sync,
 ) -> Outcome<Vec<T>> {
-    let next = AtomicUsize::new(0);
-    let worker = || -> Outcome<Vec<(usize, T)>> {
+    let results = Vec::from_iter(items.iter().map(|_| Mutex::new(None)));
+    run_workers(items.len(), threads, &|indexes| {
         let mut own = begin()?;
-        std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed))
-            .take_while(|at| *at < items.len())
-            .map(|at| Ok((at, work(&mut own, &items[at])?)))
-            .collect()
-    };
-    let worker = || worker().inspect_err(|_| next.store(items.len(), Ordering::Relaxed));
-    ottla_platform::scope(|scope| {
-        let mut results = BTreeMap::new();
-        let threads = 0..threads.max(1).min(items.len());
-        for thread in Vec::from_iter(threads.map(|_| scope.spawn(worker))) {
-            results.extend(thread.join()?);
+        for index in indexes {
+            let result = work(&mut own, &items[index])?;
+            *results[index].lock() = Some(result);
         }
-        Ok(results.into_values().collect())
+        Ok(())
+    })?;
+    Ok(results.into_iter().filter_map(Mutex::into_inner).collect())
+}
+
+/// Divides the indexes below `count` among the threads. This is not generic, so that the code for
+/// threads is compiled once.
+fn run_workers(
+    count: usize,
+    threads: usize,
+    worker: &(dyn Fn(&mut dyn Iterator<Item = usize>) -> Outcome + Sync),
+) -> Outcome {
+    let next = AtomicUsize::new(0);
+    let run = || {
+        let indexes = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
+        worker(&mut indexes.take_while(|index| *index < count))
+            .inspect_err(|_| next.store(count, Ordering::Relaxed))
+    };
+    ottla_platform::scope(|scope| {
+        let threads = Vec::from_iter((0..threads.max(1).min(count)).map(|_| scope.spawn(run)));
+        threads.into_iter().try_for_each(|thread| thread.join())
     })
 }
