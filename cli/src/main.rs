@@ -126,8 +126,8 @@ enum Command {
     InstallScripts(install_scripts::InstallScriptsArgs),
     /// Print a shell completion script for `ottla`
     ///
-    /// For bash, run: source <(ottla completion bash). For zsh, run after compinit: source <(ottla
-    /// completion zsh). For fish, run: ottla completion fish | source. Add the line to the shell's
+    /// For bash, run: eval "$(ottla completion bash)". For zsh, run after compinit: eval "$(ottla
+    /// completion zsh)". For fish, run: ottla completion fish | source. Add the line to the shell's
     /// startup file to enable completion permanently.
     Completion(completion::CompletionArgs),
 }

@@ -6,7 +6,7 @@ use std::process::Command;
 fn offered(words: &[&str]) -> Vec<String> {
     let script = r#"
         set -eu
-        source <("$OTTLA" completion bash)
+        eval "$("$OTTLA" completion bash)"
         function=$(complete -p ottla | sed 's/.* -F \([^ ]*\) .*/\1/')
         COMP_WORDS=("$@")
         COMP_CWORD=$(($# - 1))

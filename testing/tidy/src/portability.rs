@@ -59,16 +59,13 @@ const FORMS: &[Form] = &[
     },
 ];
 
-/// This page is generated from the help texts of the binary.
-const HELP_PAGE: &str = "docs/reference/cli.md";
-
 fn patterns() -> RegexSet {
     RegexSet::new(FORMS.iter().map(|form| form.pattern)).expect("valid patterns")
 }
 
 fn is_checked(path: &str) -> bool {
     let in_manual = path.starts_with("docs/") && !path.starts_with("docs/contributing/");
-    path == "README.md" || (in_manual && path != HELP_PAGE)
+    path == "README.md" || in_manual
 }
 
 #[test]
