@@ -1,13 +1,12 @@
 //! The locks and atomics (parking_lot's and std's) for code in which threads synchronise on more
 //! than one lock.
 //!
-//! In tests they are wrapped (`storage/src/sync/explored.rs`), so that shuttle can run that code
+//! In tests they are wrapped (`storage/explored`), so that shuttle can run that code
 //! under many schedules. A lock that guards a single value and is held by one short function at a
 //! time comes directly from parking_lot instead.
 
 #[cfg(any(test, feature = "testing"))]
-#[path = "../../storage/src/sync/explored.rs"]
-pub mod explored;
+pub use ottla_explored as explored;
 
 #[cfg(any(test, feature = "testing"))]
 pub use explored::{

@@ -135,6 +135,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "replica",
         &[
+            "ottla-explored",
             "ottla-os",
             "ottla-protocol",
             "ottla-storage",
@@ -321,6 +322,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("compat-tests", &["ottla-testkit"]),
     ("storage/rocksdb-sys", &[]),
     ("storage/os", &[]),
+    ("storage/explored", &[]),
 ];
 
 /// Third-party crates that each pure crate must not depend on.

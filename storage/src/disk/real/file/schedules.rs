@@ -1,5 +1,5 @@
 //! Tests one file under the thread interleavings that shuttle explores, using real files and
-//! shuttle's locks and atomics (`sync/explored.rs`).
+//! shuttle's locks and atomics (`storage/explored`).
 //!
 //! These tests catch each of the following injected bugs:
 //!

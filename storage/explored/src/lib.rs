@@ -3,10 +3,8 @@
 //!
 //! It finds bugs in the interleaving of lock and atomic operations, lost wake-ups and deadlocks. It
 //! cannot find a memory ordering that is too weak, because shuttle makes every atomic sequentially
-//! consistent, and the code between two such operations never runs in parallel. The broker crate
-//! also includes this file.
+//! consistent, and the code between two such operations never runs in parallel.
 
-#![allow(dead_code, unreachable_pub)] // each crate uses what it needs
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)] // only tests use it
 
 use std::fmt::{self, Debug, Display, Formatter};
