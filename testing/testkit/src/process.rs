@@ -9,14 +9,14 @@ use std::time::{Duration, Instant};
 /// A client program that runs longer than this is considered stuck.
 pub const TIME_LIMIT: Duration = Duration::from_secs(90);
 
-/// Returns the root of the repository in which cargo runs this test. It is looked up at run time,
-/// because a test binary may be shared between clones.
+/// Returns the root of the repository in which this test or program runs. It is looked up at run
+/// time, because a binary may be shared between clones.
 pub fn root() -> PathBuf {
-    let here = std::env::var("CARGO_MANIFEST_DIR");
-    let here = here.unwrap_or_else(|_| env!("CARGO_MANIFEST_DIR").to_owned());
-    let mut folders = Path::new(&here).ancestors();
+    let here = std::env::current_dir().expect("the working directory exists");
+    let mut folders = here.ancestors();
     let root = folders.find(|folder| folder.join("Cargo.lock").exists());
-    root.expect("the crate is in the workspace").to_path_buf()
+    root.expect("the working directory is in the repository")
+        .to_path_buf()
 }
 
 /// Returns the cache directory, outside the clone, into which `scripts/clients` installs.
