@@ -22,7 +22,9 @@ claim_target() {
 }
 
 # The packages whose tests start brokers or simulate them. They are built with the profile `ci`.
-cluster_packages=(-p ottla -p ottla-bench -p ottla-compat-tests -p ottla-sim -p ottla-table)
+cluster_packages=(
+    -p ottla -p ottla-bench -p ottla-compat-tests -p ottla-fuzz -p ottla-sim -p ottla-table
+)
 
 # build_cluster_tests [ARGUMENT OF CARGO...]: also builds their programs, into $CARGO_TARGET_DIR/ci.
 build_cluster_tests() {

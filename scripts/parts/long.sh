@@ -82,14 +82,18 @@ run_long_part() {
         seeds-broker) with_test_build check "$part" simulate 2000 ;;
         seeds-cluster) with_test_build check "$part" simulate 300 "$kind" ;;
         seeds-state) with_test_build check "$part" simulate 40 "$kind" ;;
-        seeds-queue | seeds-tier | seeds-copies) with_test_build check "$part" simulate 100 "$kind" ;;
+        seeds-queue | seeds-tier | seeds-copies)
+            with_test_build check "$part" simulate 100 "$kind"
+            ;;
         seeds-log)
             SEED="$seed" SEEDS=1000 check "$part" \
                 run_tests --cargo-profile ci -p ottla-storage --test it random_histories
             ;;
         seeds-*) with_test_build check "$part" simulate 60 "$kind" ;;
         release) with_release check "$part" names_its_commit ;;
-        release-clients) with_test_build with_release cluster_tests run_tests "$part" "$on_release" ;;
+        release-clients)
+            with_test_build with_release cluster_tests run_tests "$part" "$on_release"
+            ;;
         storm) with_test_build with_release check "$part" storm 20 ;;
         conformance-page) with_release check "$part" scripts/conformance --resume ;;
         conformance-*) with_release check "$part" scripts/conformance --shard "$shard" ;;
@@ -104,7 +108,9 @@ run_long_part() {
         thread-sanitizer) check "$part" scripts/tsan ;;
         fuzz) check "$part" scripts/fuzz ;;
         helm-api-server) check "$part" scripts/helm-check --api-server ;;
-        arm64 | macos) check "$part" with micromamba "the build for $part" scripts/platforms "$part" ;;
+        arm64 | macos)
+            check "$part" with micromamba "the build for $part" scripts/platforms "$part"
+            ;;
         portable) with_test_build check "$part" scripts/platforms portable ;;
         *)
             with_test_build cluster_tests run_tests "$part" \

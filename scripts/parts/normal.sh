@@ -5,7 +5,7 @@
 parts='basic        the tests that need no other program, the README, a real client, a killed leader
 lint         format, lints, types, generated code, licences
 libraries    the tests of single crates that need other programs or optimised code
-sim          seeded simulations of clusters
+sim          seeded simulations of clusters, and mutated inputs for the parsers
 cli          the command line, the manual, HTTP, the console, the packages
 clients      clients in five languages, and the tools of Apache Kafka
 copies       backups, tiers, links, tables
@@ -47,10 +47,21 @@ install_tools() {
 
 # A test of a library is in `basic`, unless its name contains one of these texts.
 needs_programs=(
-    bearer::a_key_that bearer::numbers_are buckets:: failed_write_back:: kafka_dump::
+    # OpenSSL and Java
+    bearer::a_key_that bearer::numbers_are certificates::no_chain certificates::the_common_name
+    certificates::what_ stores::an_encrypted_key stores::javas_ tls::a_certificate_is
+    tls::a_damaged_store tls::subjects_are tls::the_first_rule tests::tls_reads_each_piece
+    # Python, Azurite, protoc and git
+    buckets:: protobuf::protoc_ scripts::the_long_tier
+    # The sources of every crate of the workspace
+    features::the_binary_and
+    # A file system with a page cache and syncfs
+    real::nothing_of_what_is_forgotten syncfs::tests::
 )
 needs_optimisation=(
-    scale::
+    failed_write_back:: kafka_dump:: log::compaction::crashes:: log::compaction::histories::
+    log::crashes:: log::journal::a_crash_anywhere log::journal::where_syncfs log::model::
+    random::live_members random_consumers:: scale:: share_groups::random:: streams::random::
 )
 optimised_packages=(-p ottla-coordinator -p ottla-storage --test it)
 libraries=(--workspace "${cluster_packages[@]/#-p/--exclude}")
@@ -75,7 +86,8 @@ library_tests() {
 # filter_of PART: prints the part's tests among those of $cluster_packages, or fails if it has none.
 filter_of() {
     case "$1" in
-        sim | bench) echo "package(=ottla-$1)" ;;
+        sim) echo 'package(=ottla-sim) | package(=ottla-fuzz)' ;;
+        bench) echo 'package(=ottla-bench)' ;;
         cli) echo 'package(=ottla) - test(/^(tour::readme|first_run::basic::)/)' ;;
         clients)
             echo 'binary_id(/^ottla-compat-tests::(clients|groups)$/)

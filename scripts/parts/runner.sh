@@ -61,7 +61,8 @@ summary() {
     fi
     cat "$work/notes"
     sort -u "$OTTLA_NOT_CHECKED" |
-        awk -F '\t' '$1 != why { why = $1; print "NOT CHECKED, because " why ":" } { print "  " $2 }'
+        awk -F '\t' '$1 != why { why = $1; print "NOT CHECKED, because " why ":" }
+            { print "  " $2 }'
     sed -En -e 's/^ *(FAIL|TIMEOUT|SIG[A-Z]+) \[[^]]*\]( \([^)]*\))?/\1:/p' \
         -e 's/^---- (.*) stdout ----$/FAIL: \1/p' "$work/output" | sort -u
     [ -z "$failed" ] ||

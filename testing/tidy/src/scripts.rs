@@ -22,7 +22,7 @@ fn shell(script: &str) -> String {
 fn on_an_unknown_system_setup_names_what_is_missing_and_needs_only_a_compiler() {
     let output = shell(
         r#"mkdir bin
-        for name in bash cargo dirname false id mktemp rm true; do ln -s "$(type -P $name)" bin; done
+        for it in bash cargo dirname false id mktemp rm true; do ln -s "$(type -P $it)" bin; done
         # On some systems /usr/sbin has every program.
         echo "PATH='$PWD/bin'" >>scripts/env.sh
         for CXX in true false absent; do CXX=$CXX scripts/setup kcat && echo builds || :; done"#,
