@@ -46,6 +46,7 @@ mod tour;
 mod transactions;
 mod tree;
 mod undo;
+mod write_gate;
 
 const OTTLA: &str = env!("CARGO_BIN_EXE_ottla");
 

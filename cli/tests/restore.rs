@@ -42,6 +42,7 @@ use serde_json::Value;
 
 use ottla_testkit::dev::Broker;
 
+use crate::write_gate::WriteGate;
 use crate::{OTTLA, free_port};
 
 const PARTITIONS: [(&str, i32); 4] = [("a", 0), ("a", 1), ("b", 0), ("b", 1)];
@@ -992,23 +993,31 @@ fn it_goes_on_after_it_or_the_broker_was_killed_and_takes_no_producer_meanwhile(
     };
     (0..8).for_each(|_| grow());
     let (wanted, target) = (batches(&source), start());
-    // Throttle the restore, so that it can be killed halfway.
-    target.run("quota set --client-id slow producer_byte_rate=10000");
-    let restore = "backup restore --parallel 2 -X client.id=slow --timeout 2m";
-    let mut killed = target.spawn(restore);
+    // Each of the 96 batches is one write. The first gate is never opened.
+    let restore_until = |writes: usize| {
+        let gate = WriteGate::start(&target.broker.address, writes);
+        let address = gate.address;
+        let line = format!("backup restore --parallel 2 --timeout 2m -b {address}");
+        let restore = target.spawn(&line);
+        until(|| gate.is_reached());
+        (restore, gate)
+    };
+    let (mut killed, _) = restore_until(3);
     until(|| !batches(&target).is_empty());
+    assert!(killed.try_wait().unwrap().is_none());
     killed.kill().unwrap();
     killed.wait().unwrap();
     target.says("produce t early", 1, &["restore"]);
     target.says("backup restore --all-records", 4, &["resume it with --at"]);
     // A newer backup does not change the point in time of a restore that has already started.
     grow();
-    let (reached, second) = (batches(&target).len(), target.spawn(restore));
+    let reached = batches(&target).len();
+    let (second, gate) = restore_until(10);
     until(|| batches(&target).len() > reached + 4);
     assert!(batches(&target).len() < wanted.len());
     drop(target);
     let target = start();
-    target.run("quota delete --client-id slow");
+    gate.open();
     let output = second.wait_with_output().unwrap();
     assert!(output.status.success(), "{output:?}");
     assert_eq!(batches(&target), wanted);
