@@ -10,6 +10,7 @@ use ottla_testkit::require;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer as _, ThreadedProducer};
 use rdkafka::{Message as _, Offset, TopicPartitionList};
+use std::io::{self, BufRead as _, BufReader};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -31,12 +32,21 @@ fn numbers(count: usize) -> Vec<Vec<u8>> {
 }
 
 /// Kafka's own tool: it copies a topic in transactions, and aborts some of them at random.
+///
+/// It prints a line with its transactional id before each transaction. The id is so long that a
+/// pipe holds fewer than 40 lines, so the tool cannot finish unless its output is read.
 fn copier(bootstrap: &str, input: &str, output: &str, by_group: bool) -> Command {
     let mut program = ottla_compat_tests::jvm::current();
     program.arg("org.apache.kafka.tools.TransactionalMessageCopier");
     program.args(["--broker-list", bootstrap, "--input-partition", "0"]);
     program.args(["--input-topic", input, "--output-topic", output]);
-    program.args(["--transactional-id", output, "--consumer-group", output]);
+    let id = format!("{output:x<2000}");
+    program.args([
+        "--transactional-id",
+        id.as_str(),
+        "--consumer-group",
+        output,
+    ]);
     program.args(["--transaction-size", "50", "--transaction-timeout", "10000"]);
     program.arg("--enable-random-aborts");
     if by_group {
@@ -62,7 +72,13 @@ fn copies_with_random_aborts_are_exact_whichever_broker_is_killed() -> Result<()
         let mut victims = (1..=3).cycle().skip(round);
         let (mut kills, mut killed_at, began) = (0, 0, Instant::now());
         loop {
-            let mut running = copier(&bootstrap, "input", &output, by_group).spawn()?;
+            let mut program = copier(&bootstrap, "input", &output, by_group);
+            if kills == 0 {
+                program.stdout(Stdio::piped());
+            }
+            let mut running = program.spawn()?;
+            // Until the first kill, a line is read only if nothing has been copied yet.
+            let mut progress = running.stdout.take().map(BufReader::new);
             let ended = loop {
                 if let Some(ended) = wait(&mut running, Duration::from_millis(200)) {
                     break ended;
@@ -76,14 +92,24 @@ fn copies_with_random_aborts_are_exact_whichever_broker_is_killed() -> Result<()
                     continue;
                 }
                 // A kill must interrupt copying, so the output must have grown since the last one.
-                let end = client::watermarks(&bootstrap, &output, 0).map_or(0, |marks| marks.1);
+                let Ok((_, end)) = client::watermarks(&bootstrap, &output, 0) else {
+                    continue;
+                };
                 if end <= killed_at {
+                    if let Some(lines) = &mut progress {
+                        lines.skip_until(b'\n')?;
+                    }
                     continue;
                 }
                 killed_at = end;
                 let victim = victims.next().expect("it goes on for ever");
                 cluster.take(victim)?.kill()?;
                 kills += 1;
+                if let Some(mut lines) = progress.take() {
+                    let is_done = running.try_wait()?.is_some_and(|ended| ended.success());
+                    ensure!(!is_done, "the copy has ended before the first kill");
+                    std::thread::spawn(move || io::copy(&mut lines, &mut io::sink()));
+                }
                 cluster.wait_until_replaced(victim, &output)?;
                 cluster.begin(victim)?;
                 cluster.wait_until_ready()?;
