@@ -174,13 +174,30 @@ fn a_faulty_bucket_and_a_replaced_disk_lose_no_committed_record() -> Result<()> 
     }
     proxy.plan().always = None;
     committed.extend(transact(&bootstrap, 1600)?);
-    let end = client::watermarks(&bootstrap, "t", 0)?.1;
-    (1..=3).try_for_each(|number| releases(cluster.settings(number), "t-0", end))?;
+    let release_all = || -> Result<i64> {
+        let end = client::watermarks(&bootstrap, "t", 0)?.1;
+        (1..=3).try_for_each(|number| releases(cluster.settings(number), "t-0", end))?;
+        Ok(end)
+    };
+    release_all()?;
+    let mut upload = |number: i64| {
+        produce(&bootstrap, number..number + 1, client::an_hour_ago_ms())?;
+        committed.push(number);
+        release_all()
+    };
+    // Each release needs a stored object and a stored root, so three of them meet all mishaps.
+    upload(3100)?;
+    upload(3101)?;
+    ensure!(proxy.plan().once.is_empty(), "a mishap has not happened");
+    // The old requests arrive again between two newer uploads.
+    upload(3102)?;
+    ensure!(proxy.replay()? == 2, "an object and a root are replayed");
+    let end = upload(3103)?;
     reads(&bootstrap, committed.clone())?;
 
     // The leader comes back with an empty disk, and copies only the records that are still local.
     client::alter_topic(&bootstrap, "t", &[("local.retention.ms", "-2")])?;
-    committed.extend(transact(&bootstrap, 3100)?);
+    committed.extend(transact(&bootstrap, 3104)?);
     let settings = cluster.take(leader)?.kill()?;
     std::fs::remove_dir_all(settings.data())?;
     cluster.begin(leader)?;
@@ -194,7 +211,7 @@ fn a_faulty_bucket_and_a_replaced_disk_lose_no_committed_record() -> Result<()> 
     until_true("the new replica leads", leads)?;
     reads(&bootstrap, committed).with_context(|| cluster.log_tails())?;
     let all = [("isolation.level", "read_uncommitted")];
-    ensure!(client::read_to_end(&bootstrap, "t", 0, &all)?.len() == 4600);
+    ensure!(client::read_to_end(&bootstrap, "t", 0, &all)?.len() == 4604);
     Ok(())
 }
 

@@ -20,7 +20,7 @@ pub enum Mishap {
     Status(u16),
     /// The server gets the request twice, and the client gets the second response.
     Double,
-    /// The server gets the request again a second later, after newer requests.
+    /// The server gets the request again when the test calls [`Proxy::replay`].
     Replay,
 }
 
@@ -30,6 +30,8 @@ pub struct Plan {
     pub always: Option<Mishap>,
     /// One-off faults. Each applies to the next request whose request line contains both words.
     pub once: VecDeque<([&'static str; 2], Mishap)>,
+    /// The requests that wait for [`Proxy::replay`].
+    replays: Vec<Vec<u8>>,
 }
 
 impl Plan {
@@ -70,19 +72,34 @@ impl Proxy {
         self.plan.lock().expect("nobody panics with the plan")
     }
 
+    /// Sends the requests that met [`Mishap::Replay`] again, and waits for the server's responses.
+    /// Returns their number.
+    pub fn replay(&self) -> io::Result<usize> {
+        let requests = std::mem::take(&mut self.plan().replays);
+        for request in &requests {
+            self.ask(request)?;
+        }
+        Ok(requests.len())
+    }
+
+    fn connect(&self) -> io::Result<TcpStream> {
+        TcpStream::connect(("127.0.0.1", self.server_port))
+    }
+
+    fn ask(&self, request: &[u8]) -> io::Result<Vec<u8>> {
+        let (mut server, mut answer) = (self.connect()?, Vec::new());
+        server.write_all(request)?;
+        server.read_to_end(&mut answer).map(|_| answer)
+    }
+
     fn serve(&self, mut client: TcpStream) -> io::Result<()> {
         let (line, request) = read_request(&client)?;
-        let connect = || TcpStream::connect(("127.0.0.1", self.server_port));
-        let ask = || {
-            let (mut server, mut answer) = (connect()?, Vec::new());
-            server.write_all(&request)?;
-            server.read_to_end(&mut answer).map(|_| answer)
-        };
+        let ask = || self.ask(&request);
         let cut = |bytes: &[u8]| bytes[..bytes.len().saturating_sub(1)].to_vec();
         let mishap = self.plan().next(&line);
         match mishap {
             None => client.write_all(&ask()?),
-            Some(Mishap::CutRequest) => connect()?.write_all(&cut(&request)),
+            Some(Mishap::CutRequest) => self.connect()?.write_all(&cut(&request)),
             Some(Mishap::CutAnswer) => client.write_all(&cut(&ask()?)),
             Some(Mishap::LoseAnswer) => ask().map(drop),
             Some(Mishap::Stall) => io::copy(&mut client, &mut io::sink()).map(drop),
@@ -96,9 +113,8 @@ impl Proxy {
             ),
             Some(Mishap::Double) => client.write_all(&ask().and_then(|_| ask())?),
             Some(Mishap::Replay) => {
-                client.write_all(&ask()?)?;
-                let_pass(Duration::from_secs(1));
-                ask().map(drop)
+                self.plan().replays.push(request.clone());
+                client.write_all(&ask()?)
             }
         }
     }
