@@ -6,12 +6,12 @@ use std::io::Write as _;
 use std::net::TcpStream;
 use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::wire::{self, Bytes};
 use ottla_testkit::broker::{Broker, Settings, ottla_binary};
 use ottla_testkit::process::run_ok;
 use ottla_testkit::require;
-use ottla_testkit::wait::{eventually, until};
+use ottla_testkit::wait::{eventually, until, until_true};
 use serde_json::{Value, json};
 
 use crate::http::{Http, numbered, numbers};
@@ -68,6 +68,14 @@ fn has_metrics(broker: &Broker, lines: &[&str]) -> Result<()> {
         }
         Ok(())
     })
+}
+
+/// Returns the number of ShareFetch requests that the broker has answered.
+fn share_fetches(broker: &Broker) -> Result<u64> {
+    let series = r#"ottla_request_latency_seconds_count{request="ShareFetch"} "#;
+    let (_, text) = broker.http_get("/metrics")?;
+    let count = text.lines().find_map(|line| line.strip_prefix(series));
+    Ok(count.context("no ShareFetch was counted")?.parse()?)
 }
 
 fn has_counted(broker: &Broker, event: &str, count: u64) -> Result<()> {
@@ -186,11 +194,14 @@ fn a_disconnected_client_and_an_expired_lock_lose_nothing_and_an_idle_worker_lea
     let (broker, http) = start(1, 1, &[])?;
     acknowledge(http, "accept", &take(http, "")?[0], 200);
     configure(&broker, "share.record.lock.duration.ms=1000")?;
+    let before = share_fetches(&broker)?;
     let mut gone = TcpStream::connect(("127.0.0.1", http.0))?;
     write!(
         gone,
         "GET {QUEUE}?timeout_ms=30000 HTTP/1.1\r\nHost: localhost\r\n\r\n"
     )?;
+    // A worker fetches only for a waiting request, and does so in short steps.
+    until_true("the poll waits", || Ok(share_fetches(&broker)? > before))?;
     assert_eq!(
         http.get(&format!("{QUEUE}?timeout_ms=0"))["messages"],
         json!([])
