@@ -2,9 +2,10 @@
 //! librdkafka.
 
 use ottla_testkit::require;
-use ottla_testkit::wait::until;
+use ottla_testkit::wait::{TIMEOUT, until};
 use std::collections::BTreeSet;
-use std::io::{BufRead as _, BufReader};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
 use std::process::{Command, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
@@ -148,9 +149,29 @@ fn requests_with_one_idempotency_key_write_once_also_at_the_same_time() -> Resul
     let (broker, http) = start(1, json!({}))?;
     let send = move |body| http.ask("POST", "/produce/t", &["idempotency-key: a"], body);
     assert_eq!(send(r#"{"value": 0, "partition": 7}"#).0, 404);
-    for one in [(); 8].map(|()| std::thread::spawn(move || send(r#"{"value": 1}"#))) {
-        assert_eq!(one.join().unwrap().1["offset"], 0);
+    // All requests reach the frozen broker before it can answer one of them.
+    let pid = broker.pid()?.to_string();
+    let signal = |name: &str| process::run_ok(Command::new("kill").args([name, &pid]), b"");
+    signal("-STOP")?;
+    let status = format!("/proc/{pid}/status");
+    until(|| std::fs::read_to_string(&status).is_ok_and(|text| text.contains("(stopped)")));
+    let request = "POST /produce/t HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\
+                   idempotency-key: a\r\ncontent-length: 12\r\n\r\n{\"value\": 1}";
+    let streams = [(); 8].map(|()| -> Result<TcpStream> {
+        let mut stream = TcpStream::connect(("127.0.0.1", http.0))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        stream.write_all(request.as_bytes())?;
+        Ok(stream)
+    });
+    signal("-CONT")?;
+    let mut replayed = 0;
+    for stream in streams {
+        let response = std::io::read_to_string(stream?)?;
+        let (head, body) = response.split_once("\r\n\r\n").unwrap();
+        assert_eq!(serde_json::from_str::<Value>(body)?["offset"], 0);
+        replayed += usize::from(head.contains("idempotent-replayed: true"));
     }
+    assert_eq!(replayed, 7);
     assert_eq!(send(r#"{"value": 2}"#).0, 422);
     assert_eq!(stored(broker.bootstrap(), 0), [1]);
     assert_eq!(
