@@ -2,7 +2,7 @@
 //! controller.
 
 use std::fs;
-use std::io::{Read as _, Write as _};
+use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::Command;
 use std::time::Duration;
@@ -232,17 +232,22 @@ fn a_restarted_controller_serves_no_tool_until_it_has_caught_up() -> Result<()> 
     cluster.take(1)?.stop()?;
     drop(cluster.take(2)?);
     cluster.begin(1)?;
-    until_true("the controller listens", || {
-        Ok(TcpStream::connect(&address).is_ok())
+    // The port is bound early, and a node that is still starting would be silent in any case.
+    until_true("the controller has started", || {
+        Ok(matches!(
+            cluster.broker(1)?.http_get("/ready"),
+            Ok((200, _))
+        ))
     })?;
 
     let mut tool = TcpStream::connect(address)?;
     let api_versions = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0, 0];
     tool.write_all(&api_versions)?;
     tool.set_read_timeout(Some(Duration::from_secs(2)))?;
+    let read = tool.read_exact(&mut [0; 4]).map_err(|error| error.kind());
     ensure!(
-        tool.read_exact(&mut [0; 4]).is_err(),
-        "it answered without a quorum"
+        read == Err(ErrorKind::WouldBlock),
+        "it did not wait for a quorum: {read:?}"
     );
     cluster.begin(2)?;
     tool.set_read_timeout(Some(Duration::from_secs(120)))?;
