@@ -3,8 +3,8 @@
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 
@@ -112,10 +112,16 @@ impl World {
     }
 
     fn registry(&self) -> Registry {
+        self.watched_registry(|| {})
+    }
+
+    /// Returns a registry that calls `on_lookup` whenever it looks up the id of its topic.
+    fn watched_registry(&self, on_lookup: impl Fn() + Send + Sync + 'static) -> Registry {
         let (address, cluster) = (self.relayed, Mutex::new(self.cluster()));
         Registry::new(Options {
             connect: Box::new(move || connect(address)),
             topic_id: Box::new(move || {
+                on_lookup();
                 Some(cluster.lock().existing_topics(&[TOPIC.into()]).ok()?[0].topic_id)
             }),
             is_deleted: Box::new(|| false),
@@ -193,14 +199,24 @@ fn a_deletion_whose_answer_is_lost_happens_once() {
 #[test]
 fn without_the_leader_hits_go_on_and_misses_wait_until_the_stop() {
     let world = World::start();
-    let (registry, unloaded) = (world.registry(), world.registry());
+    let (sender, lookups) = mpsc::channel();
+    let registry = world.watched_registry(move || {
+        let _test_has_ended = sender.send(thread::current().id());
+    });
+    let unloaded = world.registry();
     add(&registry, &numbered(1)).unwrap();
     world.relay.is_cut.store(true, SeqCst);
     thread::scope(|scope| {
         let miss = scope.spawn(|| coded(registry.read(|view| view.by_id(2, None))));
+        // The first lookup is for the read from memory. The second is for catching up, and comes
+        // after the check that refuses new callers of a stopped registry.
+        let threads = std::iter::from_fn(|| lookups.recv_timeout(Duration::from_secs(120)).ok());
+        let mut of_miss = threads.filter(|id| *id == miss.thread().id());
+        assert!(of_miss.nth(1).is_some(), "the miss does not catch up");
         assert_eq!(unloaded.peek(|view| Ok(view.contexts())), None);
         assert!(registry.read(|view| view.by_id(1, None)).is_ok());
         assert_eq!(add(&registry, &numbered(1)), Ok(1));
+        assert!(!miss.is_finished(), "the miss has not waited");
         registry.stop();
         assert_eq!(miss.join().unwrap(), Err(50001));
     });
