@@ -113,8 +113,25 @@ fn a_directory_that_hangs_holds_only_its_own_partitions() {
     test.disks[hung].set_hanging(true);
     let stuck = produce(&test, 0);
     let queue = Arc::clone(&test.replicas);
+    let (sender, started) = std::sync::mpsc::channel();
     #[allow(clippy::disallowed_methods)] // the test needs a thread that blocks
-    let thread = std::thread::spawn(move || while queue.flush.run_one_of(hung) {});
+    let thread = std::thread::spawn(move || {
+        sender
+            .send(std::fs::canonicalize("/proc/thread-self/status").ok())
+            .unwrap();
+        while queue.flush.run_one_of(hung) {}
+    });
+    // No lock is contended, so the thread sleeps only in the disk's sync. A system without `/proc`
+    // shows only that the thread has taken its job.
+    let status = started.recv().unwrap();
+    let hangs = || match &status {
+        Some(path) => std::fs::read_to_string(path).is_ok_and(|text| text.contains("State:\tS")),
+        None => test.replicas.flush.lines[hung].queue.lock().is_empty(),
+    };
+    while !hangs() {
+        assert!(!thread.is_finished(), "the flush has not blocked");
+        std::thread::yield_now();
+    }
     for offset in 1..=3 {
         let served = produce(&test, 1);
         assert!(test.replicas.flush.run_one_of(healthy));
@@ -130,6 +147,7 @@ fn a_directory_that_hangs_holds_only_its_own_partitions() {
     let later = now + std::time::Duration::from_secs(3_600);
     crate::testing::run_at(&mut test.replicas.housekeeper_task(scope), later);
     assert!(!stuck.is_committed_below(ottla_protocol::Offset(1)).unwrap());
+    assert!(!thread.is_finished(), "the flush has not blocked");
     test.disks[hung].set_hanging(false);
     thread.join().unwrap();
     assert!(stuck.is_committed_below(ottla_protocol::Offset(1)).unwrap());
