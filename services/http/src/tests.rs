@@ -2,7 +2,7 @@
 //! are in `compat-tests/tests/http.rs` and `cli/tests/http.rs`.
 
 use std::io::{Read as _, Write as _};
-use std::net::{TcpListener, TcpStream, UdpSocket};
+use std::net::{TcpListener, TcpStream};
 
 use ottla_config::load::Sources;
 use ottla_replica::readiness::Phase;
@@ -270,20 +270,9 @@ fn a_port_in_use_is_named_and_http_that_nobody_asked_for_gives_way() {
     assert!(text.contains(&listener), "{text}");
 }
 
-/// Returns a free port below the ephemeral range, which no listener on port 0 can get. The UDP
-/// socket reserves it against `ottla_testkit::ports::free_port`.
-fn reserve_port() -> (u16, UdpSocket) {
-    let reserve = |port: u16| {
-        let reservation = UdpSocket::bind(("127.0.0.1", port)).ok()?;
-        TcpListener::bind(("127.0.0.1", port)).ok()?;
-        Some((port, reservation))
-    };
-    (20_000..30_000).find_map(reserve).unwrap()
-}
-
 #[test]
 fn a_stop_ends_idle_connections_and_frees_the_port() {
-    let (port, _reservation) = reserve_port();
+    let port = ottla_testkit::ports::free_port().unwrap();
     let parts = starting(&format!("http://127.0.0.1:{port}"), &[]);
     let server = Http::start(&parts).unwrap();
     let address = server.addresses()[0];
