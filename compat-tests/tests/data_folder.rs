@@ -171,20 +171,35 @@ fn mount_ext4<'a>(folder: &Path, at: &'a Path, mib: u32) -> Result<Option<Mount<
 /// error. A client library would retry until its timeout, which a slow broker also causes.
 fn offer(bootstrap: &str, topic: &str, partition: i32, value: &[u8]) -> Result<Option<i64>> {
     let request = wire::produce_request(topic, partition, &wire::record_batch(&[value]));
-    match wire::produce_result(&Raw::connect(bootstrap)?.call(&request)?, topic)? {
+    offset_in(&Raw::connect(bootstrap)?.call(&request)?, topic)
+}
+
+fn offset_in(response: &[u8], topic: &str) -> Result<Option<i64>> {
+    match wire::produce_result(response, topic)? {
         (0, offset) => Ok(Some(offset)),
         (KAFKA_STORAGE_ERROR, _) => Ok(None),
-        (code, _) => bail!("{topic}-{partition} answered {code}"),
+        (code, _) => bail!("{topic} answered {code}"),
     }
 }
 
 /// Produces until the disk is full, and returns the acknowledged records.
 fn fill(bootstrap: &str, topic: &str, mib: u32) -> Result<Vec<(i64, Vec<u8>)>> {
-    let mut acknowledged = Vec::new();
+    // Like a client library, this has many requests in flight when the disk becomes full.
+    let mut connection = Raw::connect(bootstrap)?;
+    let mut values = Vec::new();
     for index in 0..mib * 2 {
         let mut value = vec![7; 500_000];
         value[..4].copy_from_slice(&index.to_be_bytes());
-        if let Some(offset) = offer(bootstrap, topic, 0, &value)? {
+        connection.send(&wire::produce_request(
+            topic,
+            0,
+            &wire::record_batch(&[&value]),
+        ))?;
+        values.push(value);
+    }
+    let mut acknowledged = Vec::new();
+    for value in values {
+        if let Some(offset) = offset_in(&connection.receive()?, topic)? {
             acknowledged.push((offset, value));
         }
     }
