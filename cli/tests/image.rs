@@ -109,7 +109,7 @@ fn the_image_builds_with_the_rust_that_the_workspace_asks_for() {
         .trim_matches('"');
     let first = arguments_of("FROM").remove(0);
     assert!(first.starts_with(&format!("rust:{wanted}-")), "{first}");
-    let job = &yaml(".github/workflows/ci.yml")[0]["jobs"]["test"];
+    let job = &yaml(".github/workflows/parts.yml")[0]["jobs"]["test"];
     assert_eq!(job["container"]["image"].as_str(), first.split(' ').next());
 }
 
