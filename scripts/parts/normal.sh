@@ -149,8 +149,8 @@ lints() {
 
 # A runner that lists the tests of $part instead of running them.
 list_tests() {
-    NEXTEST_PROFILE=long nextest list --cargo-quiet --message-format json "$@" >>"$work/lists/$part"
-}
+    NEXTEST_PROFILE=long nextest list --cargo-quiet --message-format json "$@" && echo
+} >>"$work/lists/$part"
 
 inventory() (
     # The listings are steps of one check.
