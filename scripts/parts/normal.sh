@@ -56,7 +56,7 @@ needs_programs=(
     # The sources of every crate of the workspace
     features::the_binary_and
     # A file system with a page cache and syncfs
-    real::nothing_of_what_is_forgotten syncfs::tests::
+    real::nothing_of_what_is_forgotten real::of_very_many_files syncfs::tests::
 )
 needs_optimisation=(
     failed_write_back:: kafka_dump:: log::compaction::crashes:: log::compaction::histories::
