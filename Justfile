@@ -17,13 +17,13 @@ run *ARGS:
 start-cluster *ARGS:
     scripts/run --brokers 3 {{ARGS}}
 
-# Everything that CI checks; just test --long for the nightly checks
+# The basic tests; just test --all for what CI checks, just test --long for the nightly checks
 test *ARGS:
     scripts/test {{ARGS}}
 
 # Format, lints and licences only
 lint:
-    scripts/test --lint
+    scripts/test lint
 
 # Format all code
 fmt:
@@ -64,7 +64,7 @@ upgrade-test *ARGS:
 
 # Millions of steps of the random histories of a log (400 and 600 steps each): just model 5000
 model SEEDS="2000":
-    SEEDS={{SEEDS}} cargo test --locked -p ottla-storage --test it -- random_histories
+    SEEDS={{SEEDS}} cargo test --locked --profile ci -p ottla-storage --test it -- random_histories
 
 # Readers of a log under ThreadSanitizer; builds everything once more the first time
 tsan *ARGS:

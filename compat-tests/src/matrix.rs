@@ -159,7 +159,7 @@ const HEAD: &str = "\
 # Clients that were checked
 
 Each row is an unmodified, published client. Each cell is a scenario that the test suite runs with
-that client against a real broker. `UPDATE=1 scripts/compat` writes this page, and `scripts/test`
+that client against a real broker. `UPDATE=1 scripts/compat` writes this page, and CI
 checks that it is current.
 
 \"yes\" means that the scenario passes, \"-\" that the client lacks the feature, and \"not checked\"
