@@ -4,6 +4,7 @@
 //! speed. Tests do not call `thread::sleep`: they poll, or use [`pace`] or [`let_pass`].
 
 use anyhow::{Result, ensure};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 pub const TIMEOUT: Duration = Duration::from_secs(120);
@@ -55,4 +56,15 @@ pub fn pace(pause: Duration) {
 /// has a duration, or a kill comes at a seeded moment. It shows nothing about other processes.
 pub fn let_pass(time: Duration) {
     std::thread::sleep(time);
+}
+
+/// Sets a flag when it is dropped. A scope waits for its threads even after a panic, so a failed
+/// test would hang if only its last line told them to stop.
+#[derive(Debug)]
+pub struct SetOnDrop<'a>(pub &'a AtomicBool);
+
+impl Drop for SetOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::SeqCst);
+    }
 }

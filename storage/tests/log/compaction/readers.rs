@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::time::Duration;
 
 use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use ottla_storage::disk::{Budget, RealDisk};
 use ottla_storage::log::compact::{CompactionLimits, CompactionPolicy, LogAccess, compact};
 use ottla_storage::log::{AppendAt, Log, LogConfig, OldFiles, Origin};
-use ottla_testkit::wait::{pace, until};
+use ottla_testkit::wait::{SetOnDrop, pace, until};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -20,6 +21,9 @@ use crate::log::world::{bytes_of, read_all};
 
 /// This many records fill more than a segment.
 const RECORDS_PER_ROUND: i64 = 300;
+/// The writer pauses when this many records wait for compaction. If it were faster than compaction
+/// and had no limit, each round would take longer than the one before.
+const DIRTY_RECORDS_MAX: i64 = 10 * RECORDS_PER_ROUND;
 
 /// Readers and a writer on a real disk, concurrent with compaction, deletions and checkpoints.
 #[test]
@@ -38,6 +42,7 @@ fn readers_beside_rounds_never_see_torn_reordered_or_returning_records() {
     let seen_ends = [AtomicI64::new(0), AtomicI64::new(0)];
     let mut compacted_to = vec![Offset::ZERO];
     std::thread::scope(|scope| {
+        let stopper = SetOnDrop(&stop);
         let mut threads = Vec::new();
         for (reader, seen_end) in (0u64..).zip(&seen_ends) {
             let (log, stop) = (&log, &stop);
@@ -79,7 +84,7 @@ fn readers_beside_rounds_never_see_torn_reordered_or_returning_records() {
             .unwrap();
             compacted_to.push(log.with_log(|log| log.compacted_to()).unwrap());
         }
-        stop.store(true, Ordering::Relaxed);
+        drop(stopper);
         // ThreadSanitizer sees an explicit join, but not the wait at the end of the scope.
         for thread in threads {
             thread.join().unwrap();
@@ -103,6 +108,11 @@ fn readers_beside_rounds_never_see_torn_reordered_or_returning_records() {
 fn write_until(log: &Shared, stop: &AtomicBool) {
     let mut n = 0u64;
     while !stop.load(Ordering::Relaxed) {
+        let dirty = log.with_log(|log| log.log_end_offset().0 - log.compacted_to().0);
+        if dirty.unwrap() >= DIRTY_RECORDS_MAX {
+            pace(Duration::from_millis(1));
+            continue;
+        }
         let mut builder = BatchBuilder::new();
         for _ in 0..3 {
             let key = [(n % 37) as u8];
@@ -117,7 +127,7 @@ fn write_until(log: &Shared, stop: &AtomicBool) {
         let batch = builder.build().unwrap();
         log.with_log(|log| log.append(batch, &at)).unwrap().unwrap();
         if n.is_multiple_of(30) {
-            pace(std::time::Duration::from_micros(200));
+            pace(Duration::from_micros(200));
         }
     }
 }
