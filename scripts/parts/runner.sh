@@ -33,6 +33,10 @@ cargo_test() (
     # The tests of a crate share one process, and so its limit on file descriptors.
     ulimit -S -n "$(ulimit -H -n)" 2>/dev/null
     unset OTTLA_BIN
+    # As in the other parts, a test that hangs is ended after 15 minutes. Its name is printed first.
+    if timeout --foreground 60 true 2>/dev/null; then
+        set -- --config "target.'cfg(unix)'.runner = 'timeout --foreground 900'" "$@"
+    fi
     RUST_TEST_THREADS="${RUST_TEST_THREADS:-$(($(cores) * 2))}" \
         cargo test --locked --no-fail-fast --color never "$@" --format terse 2>&1 |
         tee -i -a "$work/output"
