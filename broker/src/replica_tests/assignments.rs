@@ -1,6 +1,6 @@
 //! Tests of log creation for new topics, including on stalled disks.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use ottla_storage::disk::Disk as _;
@@ -14,23 +14,27 @@ fn logs_that_were_made_at_last_are_not_taken_for_some_that_came_too_late() {
     let test = TestBroker::with_disks(2, &[]);
     let dirs: Vec<_> = test.replicas.log_dirs.iter().cloned().collect();
     dirs.iter().for_each(|dir| drop(dir.disk_queue.serve()));
-    let over = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        scope.spawn(|| {
-            while !dirs.iter().all(|dir| dir.hang.hangs()) {
-                std::thread::sleep(Duration::from_millis(10));
+        // A panic also drops the sender, and so ends the thread.
+        let (creating, ended) = mpsc::channel::<()>();
+        let dirs = &dirs;
+        scope.spawn(move || {
+            let pause = Duration::from_millis(10);
+            let is_creating = || ended.recv_timeout(pause) == Err(RecvTimeoutError::Timeout);
+            let all_hang = || dirs.iter().all(|dir| dir.hang.hangs());
+            while !all_hang() {
+                assert!(is_creating() || all_hang(), "a disk was not found stalled");
             }
             // Leave time for any code that would create logs without going through the disk task
             // queue.
             std::thread::sleep(Duration::from_millis(300));
-            while !over.load(Ordering::SeqCst) {
+            while is_creating() {
                 dirs.iter()
                     .for_each(|dir| while dir.disk_queue.run_one() {});
-                std::thread::sleep(Duration::from_millis(10));
             }
         });
         test.create_topic("t", 2);
-        over.store(true, Ordering::SeqCst);
+        drop(creating);
     });
     dirs.iter()
         .for_each(|dir| while dir.disk_queue.run_one() {});
