@@ -32,7 +32,7 @@ use ottla_storage::log::compact::{CompactionLimits, CompactionPolicy, LogAccess,
 use ottla_storage::log::{
     AppendAt, FlushWork, Log, LogConfig, Origin, ReadError, Retention, TailBudget,
 };
-use ottla_testkit::wait::pace;
+use ottla_testkit::wait::{SetOnDrop, pace};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -123,6 +123,7 @@ fn race_for(compacted: bool, time: Duration) -> Result<(), String> {
     let until = Instant::now() + time;
     let (ways, rounds) = std::thread::scope(|scope| {
         let shared = &shared;
+        let stop = SetOnDrop(&shared.stop);
         let readers: Vec<_> = (0..READERS)
             .map(|seed| scope.spawn(move || Reader::new(seed).run(shared, compacted)))
             .collect();
@@ -130,7 +131,7 @@ fn race_for(compacted: bool, time: Duration) -> Result<(), String> {
         let worker = scope.spawn(move || work_beside(shared, compacted));
         let releaser = scope.spawn(move || release_caches(shared));
         write(shared, until);
-        shared.stop.store(true, Ordering::Relaxed);
+        drop(stop);
         // ThreadSanitizer sees an explicit join, but not the wait at the end of the scope.
         releaser.join().unwrap();
         let rounds = worker.join().unwrap();
