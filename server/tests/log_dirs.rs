@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use ottla_config::Config;
 use ottla_protocol::messages::alter_replica_log_dirs_request::{
@@ -15,7 +16,7 @@ use ottla_protocol::messages::{
 };
 use ottla_server::start::{Running, StartError, Storage};
 use ottla_storage::layout::LayoutError;
-use ottla_testkit::wait::until;
+use ottla_testkit::wait::{SetOnDrop, pace, until};
 
 mod cordon;
 
@@ -360,11 +361,18 @@ fn a_partition_moves_to_and_fro_under_a_producer_and_loses_nothing() {
     client.create_topic("t", 1);
     let (done, count) = (AtomicBool::new(false), AtomicUsize::new(0));
     let (mut refused, mut expected) = (0, Vec::new());
+    // Each move copies all that was written during the earlier ones. So the producer slows down in
+    // a long move, but does not stop, because the switch to the copy must meet writes too.
+    let paced_from = AtomicUsize::new(0);
     std::thread::scope(|scope| {
+        let stop = SetOnDrop(&done);
         let producing = scope.spawn(|| {
             let (mut client, mut acknowledged) = (Client::connect_to(address), Vec::new());
             let mut refused = 0;
             while !done.load(Ordering::Relaxed) {
+                if acknowledged.len() >= paced_from.load(Ordering::Relaxed) {
+                    pace(Duration::from_millis(10));
+                }
                 let value = format!("{}-{}", acknowledged.len(), "x".repeat(3_000));
                 match client.try_produce("t", 0, &one(&value)) {
                     (0, offset) => {
@@ -380,12 +388,13 @@ fn a_partition_moves_to_and_fro_under_a_producer_and_loses_nothing() {
         });
         for round in 0..6 {
             let wanted = count.load(Ordering::Relaxed) + 20;
+            paced_from.store(wanted + 2_000, Ordering::Relaxed);
             until(|| count.load(Ordering::Relaxed) >= wanted || producing.is_finished());
             let to = if round % 2 == 0 { "b" } else { "a" };
             assert_eq!(move_to(&mut client, 0, &world.path(to)), 0);
             wait_until_in(&mut client, to, 0);
         }
-        done.store(true, Ordering::Relaxed);
+        drop(stop);
         (refused, expected) = producing.join().unwrap();
     });
     assert!(
