@@ -497,12 +497,23 @@ mod tests {
         let running = journal.recycling.lock();
         journal.wait_for_room();
         journal.set_size_bytes(1);
+        let (sender, started) = std::sync::mpsc::channel();
         let sealed = std::thread::scope(|scope| {
             let commit = scope.spawn(|| {
+                let status = std::fs::canonicalize("/proc/thread-self/status");
+                sender.send(status.ok()).unwrap();
                 journal.wait_for_room();
                 let _next = journal.recycling.lock();
                 journal.commit(&[]).unwrap().sealed
             });
+            // The thread sleeps only on the lock of the running recycling. A system without `/proc`
+            // shows only that the thread has started.
+            if let Some(status) = started.recv().unwrap() {
+                ottla_testkit::wait::until(|| {
+                    let text = std::fs::read_to_string(&status).unwrap();
+                    text.contains("State:\tS")
+                });
+            }
             drop(running);
             commit.join().unwrap()
         });
