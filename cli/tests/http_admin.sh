@@ -405,14 +405,23 @@ charts() {
     start
     # A sample's rate is over the time since the previous sample, so the first one is skipped.
     eventually /api/v1/charts '.samples != []'
+    local late_ms written_ms least most
+    late_ms=$(jq 'now * 1000 - .samples[0].time_ms' body)
     put events $(seq -f 'k%g=v' 500)
+    written_ms=$(jq -n 'now * 1000')
     is 200 '/consume/events?group=billing&consumer=c&timeout_ms=20000'
     is 204 /consumers/billing/c -X DELETE
     is 200 /admin/consumer-groups/billing/reset -d '{"to": "start", "topic": "events"}'
     local total='([.samples[].records_in] | add // 0) * .interval_ms / 1000'
-    eventually '/api/v1/charts?topic=events' "$total | . > 450 and . < 550"
+    eventually '/api/v1/charts?topic=events' ".samples[-1].time_ms > $written_ms"
+    # A late sample lengthens its own interval and shortens the next. Each was taken between its
+    # `time_ms` and the moment it was seen here. On time, the total must be from 459 to 549.
+    late_ms=$(jq "[900, $late_ms, now * 1000 - .samples[1].time_ms] | max" body)
+    least=$(jq "500 * .interval_ms / (.interval_ms + $late_ms)" body)
+    most=$(jq "500 * .interval_ms / ([.interval_ms - $late_ms, 1] | max)" body)
+    holds "$total | . > $least and . < $most"
     is 200 /api/v1/charts
-    holds "($total > 450) and .missing_brokers == [] and any(.samples[]; .produce_p99_ms > 0)"
+    holds "($total > $least) and .missing_brokers == [] and any(.samples[]; .produce_p99_ms > 0)"
     eventually '/api/v1/charts?group=billing' '.samples[-1].lag == 500'
     is 400 '/api/v1/charts?group=billing&topic=events'
 }
