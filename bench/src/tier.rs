@@ -49,6 +49,7 @@ pub(crate) const HISTORY: &str = "history";
 const LIVE: &str = "live";
 const BATCH_BYTES: usize = 65_536;
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(600);
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(600);
 /// The default of `remote.log.reader.threads`.
 const PARALLEL_DOWNLOADS: &str = "10";
 pub(crate) const ANY_DISK: &str = "ottla.disk.warning.free.bytes=0";
@@ -207,7 +208,7 @@ impl Run<'_> {
 
         let history = whole_history(tiered)?;
         let before = (self.proxy.uploaded_bytes(), self.proxy.downloaded_bytes());
-        let from_tier = || repeat(self.plan.round, || drain::run(&history));
+        let from_tier = || self.read_during_upload(&history);
         let ((bytes, elapsed), with) = self.p99_ms(tiered, from_tier)?;
         let uploaded = self.proxy.uploaded_bytes() - before.0;
         let downloaded = self.proxy.downloaded_bytes() - before.1;
@@ -215,12 +216,25 @@ impl Run<'_> {
         self.add("tiering: reader, MB/s", rate(bytes, elapsed));
         self.add("tiering: download, MB/s", rate(downloaded, elapsed));
         self.add("tiering: upload, MB/s", rate(uploaded, elapsed));
+        self.add("tiering: uploaded, MB", uploaded as f64 / 1e6);
         self.add("produce p99, tiering to no tiering", with / without);
         self.add(
             "produce p99, tiering to no tiering and no reader",
             with / alone,
         );
         Ok(())
+    }
+
+    /// Reads the history for a round, and then until the store has been sent the bytes of one
+    /// object. Returns the bytes read and the time.
+    fn read_during_upload(&self, history: &drain::Load) -> Result<(u64, Duration)> {
+        let (before, began) = (self.proxy.uploaded_bytes(), Instant::now());
+        let (mut bytes, _) = repeat(self.plan.round, || drain::run(history))?;
+        while self.proxy.uploaded_bytes() - before < self.plan.object_bytes {
+            ensure!(began.elapsed() < UPLOAD_TIMEOUT, "no object was uploaded");
+            bytes += drain::run(history)?.bytes;
+        }
+        Ok((bytes, began.elapsed()))
     }
 
     /// Runs the producer during `work`.

@@ -22,7 +22,8 @@ fn cold_records_are_read_while_new_ones_are_uploaded() {
         ("cold read: downloaded, % of the records", 100.0),
         ("cold read to plain download", 0.0),
         ("resident memory, 10x to 1x", 0.0),
-        ("tiering: upload, MB/s", 0.05),
+        ("tiering: upload, MB/s", 0.0),
+        ("tiering: uploaded, MB", 0.4),
         ("produce p99, tiering to no tiering", 0.0),
     ] {
         let line = lines.iter().find(|line| line["figure"] == figure).unwrap();
