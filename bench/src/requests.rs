@@ -39,8 +39,8 @@ const INTERVALS_MS: [(&str, u32); 3] = [
     ("ottla.tier.request.timeout.ms", 120_000),
 ];
 const PRODUCER_PAUSE: Duration = Duration::from_secs(30);
-/// The first backups may precede the topic, list all its partitions, or overlap with the tier's
-/// first sweeps.
+/// The first backups after the first records may have begun before them, list all partitions, or
+/// overlap with the tier's first sweeps.
 const WARM_UP_BACKUPS: usize = 3;
 const BACKUPS_PER_MONTH: f64 = 730.0 * 3_600_000.0 / BACKUP_INTERVAL_MS as f64;
 /// The dollars for 1,000 requests to S3 Standard in US East.
@@ -87,7 +87,8 @@ fn settings(plan: &Plan, port: u16) -> Vec<String> {
     lines
 }
 
-/// Writes one record to each partition after each pause, until enough backups are complete.
+/// Writes one record to each partition after each pause, until enough backups are complete. The
+/// proxy keeps only the requests since each partition has had a record.
 fn trickle(plan: &Plan, peer: &Peer, proxy: &Proxy) -> Result<()> {
     let configs = owned(&[
         ("remote.storage.enable", "true"),
@@ -101,6 +102,8 @@ fn trickle(plan: &Plan, peer: &Peer, proxy: &Proxy) -> Result<()> {
         ensure!(refused.is_empty(), "{refused:?}");
         Ok(())
     })?;
+    with_retries(|| produce(peer))?;
+    proxy.request_lines().clear();
     let wanted = WARM_UP_BACKUPS + usize::from(plan.rounds);
     let interval = Duration::from_millis((BACKUP_INTERVAL_MS / plan.speed).into());
     let deadline = Instant::now() + interval * 2 * wanted as u32 + Duration::from_secs(60);
