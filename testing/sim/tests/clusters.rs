@@ -130,21 +130,21 @@ fn whatever_happens_to_a_cluster_it_keeps_every_promise_and_heals() {
 fn first_tried(defect: Defect) -> Option<u64> {
     match defect {
         Defect::CheckpointsHaveNoTopicIds
+        | Defect::CutsGoByMarkers
         | Defect::FinishedRangesAreNotStored
         | Defect::LocksEndEarly
         | Defect::OneAckIsEnough
-        | Defect::TombstonesExpireAlone
         | Defect::WindowsAreNotTold => Some(1),
         Defect::DeletedRecordsStay
         | Defect::EmptyDisksVote
         | Defect::FollowersDeleteCommitted
         | Defect::SnapshotsMissNewMembers => Some(2),
-        Defect::CutsGoByMarkers
-        | Defect::RestartsGoUnnoticed
+        Defect::RestartsGoUnnoticed
         | Defect::RestoredVotersElect
         | Defect::StaleJournalsAreReplayed => Some(3),
         Defect::DeletionsAreNotRecorded => Some(4),
         Defect::LeasesCountFromHearing => Some(5),
+        Defect::FollowersKeepTheirOwnTimes | Defect::TombstonesExpireAlone => Some(6),
         Defect::BrokerIdsAreTrusted
         | Defect::ProposedFollowersDoNotCount
         | Defect::RestartedReplicasAreNotEligible
@@ -565,11 +565,12 @@ fn each_check_of_copies_fails_when_its_rule_is_broken_on_purpose() {
             Defect::OwnersAreForgotten => "does not own the archive",
             _ => "does not restore",
         };
-        let found = (0..6).find(|seed| {
+        let found = seeds_for(defect, 6).find(|seed| {
             let ran = copies::run(*seed, Some(defect));
             ran.is_err_and(|failure| failure.violation.to_string().contains(expected))
         });
         let seed = found.unwrap_or_else(|| panic!("not noticed: {defect:?}"));
+        println!("{defect:?}: world {seed}");
         if let Err(failure) = copies::run_without(seed, defect) {
             panic!("seed {seed} also fails without {defect:?}: {failure}");
         }
