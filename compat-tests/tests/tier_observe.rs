@@ -146,7 +146,8 @@ fn a_damaged_object_is_named_until_it_is_intact_or_trimmed() -> Result<()> {
     let mut damaged = intact.clone();
     *damaged.last_mut().context("an object has bytes")? ^= 1;
     std::fs::write(first, damaged)?;
-    let consume = "consume t --exit-at-end -f %o, --timeout 1s";
+    // The command tries again for three times its timeout.
+    let consume = "consume t --exit-at-end -f %o, --timeout 5s";
     let words = ["CORRUPT_MESSAGE", name_of(first)?, "cluster health` names"];
     says(&broker, consume, 1, &words)?;
 
