@@ -22,8 +22,9 @@ jobs:
       volumes: ["/mnt/ottla:/scratch"]
     env:
       TMPDIR: /scratch
-      # The state of incremental builds would fill the runner's disk.
-      CARGO_INCREMENTAL: "0"
+      # The state of incremental builds would fill the runner's disk. The instruction guard needs
+      # it all the same, because its baseline is from an incremental build.
+      CARGO_INCREMENTAL: ${{ contains(inputs.arguments, 'bench') && '1' || '0' }}
     steps:
       - run: chmod 1777 "$TMPDIR"
       - uses: actions/checkout@v4

@@ -119,7 +119,7 @@ fn host() -> Host {
 
 #[test]
 fn a_thousand_members_become_stable_and_again_when_a_hundred_leave() {
-    at_most(200, a_large_classic_group);
+    at_most(120, a_large_classic_group);
 }
 
 fn a_large_classic_group() {
@@ -161,7 +161,7 @@ fn a_large_classic_group() {
 
 #[test]
 fn a_hundred_thousand_groups_are_loaded_and_listed() {
-    at_most(3_000, many_groups);
+    at_most(1_900, many_groups);
 }
 
 fn many_groups() {
@@ -314,7 +314,7 @@ fn a_large_group(reads: impl Fn(usize) -> Vec<String>, interval_ms: i32) {
 
 #[test]
 fn a_consumer_group_of_a_thousand_is_stable_soon_and_again_when_a_hundred_leave() {
-    at_most(6_000, || {
+    at_most(4_400, || {
         a_large_group(|_| TOPICS.map(str::to_owned).to_vec(), 1_000)
     });
 }
@@ -336,5 +336,5 @@ fn a_thousand_members_that_read_different_topics_are_stable_soon() {
         1 => TOPICS[..50].iter().map(|name| (*name).to_owned()).collect(),
         _ => TOPICS[50..].iter().map(|name| (*name).to_owned()).collect(),
     };
-    at_most(6_000, || a_large_group(reads, 1_000));
+    at_most(3_800, || a_large_group(reads, 1_000));
 }
