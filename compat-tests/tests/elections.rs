@@ -221,24 +221,20 @@ fn a_restarted_controller_serves_no_tool_until_it_has_caught_up() -> Result<()> 
         .with("listeners", format!("CONTROLLER://{address}"));
     (1..=2).try_for_each(|number| cluster.begin(number))?;
     cluster.wait_until_ready()?;
-    // The log needs later entries, so that the controller knows a committed part after its restart.
-    for topic in ["a", "b", "c"] {
-        let broker = cluster.broker(2)?.bootstrap();
-        ottla_ok(
-            broker,
-            &format!("topic create {topic} --replication-factor 1"),
-        )?;
-    }
-    cluster.take(1)?.stop()?;
+    // A controller starts without a quorum only if it has stored a commit index, which it does
+    // when the term changes. This forces a new term, whichever node has won the first election.
     drop(cluster.take(2)?);
+    until_true("the controller does not lead", || {
+        let (_, page) = cluster.broker(1)?.http_get("/metrics")?;
+        Ok(page.contains("kafka_controller_kafkacontroller_activecontrollercount 0"))
+    })?;
+    cluster.begin(2)?;
+    cluster.wait_until_ready()?;
+
+    (1..=2).try_for_each(|number| cluster.take(number).map(drop))?;
     cluster.begin(1)?;
     // The port is bound early, and a node that is still starting would be silent in any case.
-    until_true("the controller has started", || {
-        Ok(matches!(
-            cluster.broker(1)?.http_get("/ready"),
-            Ok((200, _))
-        ))
-    })?;
+    cluster.wait_until_ready()?;
 
     let mut tool = TcpStream::connect(address)?;
     let api_versions = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0, 0];
