@@ -15,34 +15,44 @@ conformance  a selection of the tests of Apache Kafka
 helm         the pods of the Helm chart
 inventory    checks that each test belongs to exactly one part'
 
-# install_tools PART
-install_tools() {
+# install_packages PART
+install_packages() {
     case "$1" in
-        basic) scripts/setup kcat && { type -P kcat >/dev/null || scripts/clients wheel; } ;;
+        basic) scripts/setup kcat ;;
         lint) scripts/setup java libclang make node python shellcheck ;;
-        libraries)
-            scripts/setup java node openssl protoc python strace valgrind &&
-                scripts/clients azurite java
-            ;;
+        libraries) scripts/setup java node openssl protoc python strace valgrind ;;
         sim) scripts/setup make ;;
         cli)
             scripts/setup chromium curl dpkg ip java jq kcat kill make node openssl prometheus \
-                python sqlite3 strace systemd xz &&
-                scripts/clients azurite java python s3 schemathesis tables
+                python sqlite3 strace systemd xz
             ;;
         clients)
-            scripts/setup curl java jq kcat kill make node openssl prometheus protoc python xz &&
-                scripts/clients go java node python
+            scripts/setup curl java jq kcat kill make node openssl prometheus protoc python xz
             ;;
-        copies)
-            scripts/setup curl java kill make openssl python xz && scripts/clients java s3 tables
-            ;;
+        copies) scripts/setup curl java kill make openssl python xz ;;
         system) scripts/setup curl faketime ip jq kcat kill make mkfs.ext4 strace xz ;;
-        bench) scripts/setup curl java kill make strace valgrind && scripts/clients java s3 ;;
+        bench) scripts/setup curl java kill make strace valgrind ;;
         conformance) scripts/setup ip java make python ;;
         helm) scripts/setup make openssl python ;;
         inventory) scripts/setup make python ;;
     esac
+}
+
+# install_clients PART
+install_clients() {
+    case "$1" in
+        basic) type -P kcat >/dev/null || scripts/clients wheel ;;
+        libraries) scripts/clients azurite java ;;
+        cli) scripts/clients azurite java python s3 schemathesis tables ;;
+        clients) scripts/clients go java node python ;;
+        copies) scripts/clients java s3 tables ;;
+        bench) scripts/clients java s3 ;;
+    esac
+}
+
+# install_tools PART
+install_tools() {
+    install_packages "$1" && install_clients "$1"
 }
 
 # A test of a library is in `basic`, unless its name contains one of these texts.
@@ -164,13 +174,27 @@ inventory() (
     python3 -B scripts/parts/inventory.py "$work"/lists/*
 )
 
+# prepare PART...: installs the tools. The downloads of the clients leave the cores idle, so cluster
+# tests are built meanwhile. If that build fails, `with_test_build` reports it later.
+prepare() {
+    local part build=true
+    for part; do
+        step "the tools of the part $part"
+        install_packages "$part"
+        ! filter_of "$part" >/dev/null || build=build_cluster_tests
+    done
+    # Ctrl-C ends both sides of a pipeline, whereas a background job would ignore it.
+    { "$build" >&2 || true; } | for part; do
+        install_clients "$part" || echo "-- some are missing: the summary lists their tests" >&2
+    done
+}
+
 # run_parts PART...: the cluster tests of all parts run together, so that the tests which wait leave
 # the cores to those which compute.
 run_parts() {
     local part filter union='none()' name=''
+    prepare "$@"
     for part; do
-        step "the tools of the part $part"
-        install_tools "$part" || echo "-- some are missing: the summary lists their tests" >&2
         case "$part" in
             basic) basic_tests cargo_test ;;
             lint) lints ;;
