@@ -62,7 +62,7 @@ needs_programs=(
     certificates::what_ stores::an_encrypted_key stores::javas_ tls::a_certificate_is
     tls::a_damaged_store tls::subjects_are tls::the_first_rule tests::tls_reads_each_piece
     # Python, Azurite, protoc and git
-    buckets:: protobuf::protoc_ scripts::the_long_tier
+    buckets:: protobuf::protoc_ scripts::the_long_tier source::a_users_files
     # The sources of every crate of the workspace
     features::the_binary_and
     # A file system with a page cache and syncfs

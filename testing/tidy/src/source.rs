@@ -1,14 +1,16 @@
 //! Reads the repository as text: lists its files, and separates code from comments in Rust files.
 //!
-//! It reads the work tree rather than git, so that a new file is checked before it is committed. It
-//! does not parse Rust, and implements only enough of the lexical rules to blank out strings and
-//! comments.
+//! It reads the work tree, so that a new file in one of the project's folders is checked before it
+//! is committed. It does not parse Rust, and implements only enough of the lexical rules to blank
+//! out strings and comments.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 pub(crate) use ottla_testkit::process::root;
+use ottla_testkit::process::run_ok;
 
 /// Folders that contain no source files of this project.
 const SKIPPED: &[&str] = &[
@@ -95,9 +97,7 @@ fn skip_item<'a>(attribute: &str, lines: &mut impl Iterator<Item = &'a str>, kep
 /// Returns every file of the work tree whose name ends in one of `endings`, sorted by path.
 pub(crate) fn files(endings: &[&str]) -> Vec<SourceFile> {
     let root = root();
-    let mut found = Vec::new();
-    walk(&root, &mut found);
-    found.sort();
+    let found = project_files(&root);
     let wanted = |path: &PathBuf| {
         let name = path
             .file_name()
@@ -116,13 +116,30 @@ pub(crate) fn files(endings: &[&str]) -> Vec<SourceFile> {
     found.into_iter().filter(wanted).map(read).collect()
 }
 
+/// Returns the files below `root`, sorted. Users follow the manual at the top of the clone, so an
+/// entry there is left out if git knows nothing in it.
+fn project_files(root: &Path) -> Vec<PathBuf> {
+    let mut git = Command::new("git");
+    let tracked = run_ok(git.args(["ls-files", "-z"]).current_dir(root), b"");
+    // Sources from an archive have no tracked files.
+    let tracked = tracked.map(|ran| ran.stdout).unwrap_or_default();
+    let names = tracked.split_terminator('\0');
+    let top = BTreeSet::from_iter(names.filter_map(|name| name.split('/').next()));
+    let top = Vec::from_iter(top.iter().map(|name| root.join(name)));
+    let mut found = Vec::new();
+    walk(root, &mut found);
+    found.retain(|path| top.is_empty() || top.iter().any(|entry| path.starts_with(entry)));
+    found.sort();
+    found
+}
+
 fn walk(folder: &Path, found: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(folder)
         .expect("the work tree is readable")
         .flatten()
     {
         let name = entry.file_name().to_string_lossy().into_owned();
-        if SKIPPED.contains(&name.as_str()) {
+        if SKIPPED.contains(&name.as_str()) || entry.path().join("pyvenv.cfg").exists() {
             continue;
         }
         match entry.file_type() {
@@ -232,4 +249,20 @@ fn closes_raw(rest: &[char], hashes: usize) -> bool {
 
 fn is_word(c: char) -> bool {
     c.is_alphanumeric() || c == '_'
+}
+
+#[test]
+fn a_users_files_in_the_clone_are_not_checked() {
+    ottla_testkit::require!(GIT);
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let root = folder.path();
+    let files_after = |script: &str| {
+        let mut shell = Command::new("sh");
+        run_ok(shell.args(["-ec", script]).current_dir(root), b"").expect("the script succeeds");
+        project_files(root)
+    };
+    let unpacked = files_after("mkdir src py; touch src/old.rs py/pyvenv.cfg py/pip.py");
+    assert_eq!(unpacked, [root.join("src/old.rs")]);
+    let cloned = files_after("git init; git add src; mkdir app; touch src/new.rs try.py app/a.py");
+    assert_eq!(cloned, [root.join("src/new.rs"), root.join("src/old.rs")]);
 }
