@@ -30,9 +30,16 @@ fn the_binary_and_the_tests_of_each_crate_share_their_dependencies() {
     let ours = names.filter(|name| name.starts_with("ottla"));
     selections.extend(ours.map(|name| format!("-p {name}")));
     assert!(selections.len() > 30, "{selections:?}");
+    let linked = |selection: &str| crates(&format!("{selection} -e no-build,no-proc-macro"));
+    let linked_in_workspace = linked("--workspace");
     let mut different = Vec::new();
     for selection in selections {
-        for found in crates(&selection).difference(&workspace) {
+        let all = crates(&selection);
+        // Cargo compiles a crate with other settings if only build scripts and macros use it.
+        for found in (&all & &linked_in_workspace).difference(&linked(&selection)) {
+            different.push(format!("{selection}: {found} is only a build dependency"));
+        }
+        for found in all.difference(&workspace) {
             // The unit tests of this crate get the code of its feature through `cfg(test)`.
             if !(selection == "-p ottla-replica" && found.starts_with("ottla-replica ")) {
                 different.push(format!("{selection}: only {found}"));
@@ -41,6 +48,6 @@ fn the_binary_and_the_tests_of_each_crate_share_their_dependencies() {
     }
     expect_none(
         &different,
-        "Enable the workspace's other features in testing/features/Cargo.toml",
+        "Add the crate, or the workspace's other features of it, to testing/features/Cargo.toml",
     );
 }
