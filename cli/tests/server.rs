@@ -104,6 +104,8 @@ fn the_log_names_what_runs_where_from_the_start_to_the_end() {
         assert_eq!(line["log_dirs"], *data, "{line}");
         assert_eq!(line["node_id"], 7, "{line}");
     }
+    let names_slow_build = log.iter().any(|it| it.to_string().contains("slow build"));
+    assert_eq!(names_slow_build, cfg!(debug_assertions), "{log:?}");
     let runs = line("Transitioning from");
     let starts_with = |key: &str, text| runs[key].as_str().unwrap().starts_with(text);
     assert!(starts_with("listeners", "PLAINTEXT://127.0.0.1:"), "{runs}");

@@ -7,6 +7,7 @@ mod meter;
 
 use ottla_admin::groups::delete_one;
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::IsTerminal as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -66,6 +67,12 @@ pub(crate) struct ConsumeArgs {
 }
 
 pub(crate) fn run(command: &BenchCommand, client: &ClientArgs) -> Outcome {
+    // A script gets the same output from every build.
+    if let Some(text) = crate::version::slow_build()
+        && std::io::stderr().is_terminal()
+    {
+        notice!("note: {text}");
+    }
     match command {
         BenchCommand::Produce(args) => produce(args, client),
         BenchCommand::Consume(args) => consume(args, client),

@@ -93,6 +93,9 @@ fn serve(sources: Sources) -> Outcome {
     let config = &node.running.broker().config;
     let scheme = |tls| if tls { "https" } else { "http" };
     let http = node.http.addresses().iter().zip(&config.http_listeners);
+    if let Some(text) = crate::version::slow_build() {
+        tracing::info!("{text}");
+    }
     // Container tooling waits for this line, so it has the wordings of Kafka with KRaft and with
     // ZooKeeper.
     tracing::info!(
