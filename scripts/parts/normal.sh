@@ -150,7 +150,9 @@ lints() {
     check bindings with clang "the bindings of RocksDB" compare_bindings
     check licences scripts/cargo-deny --offline --log-level error check licenses bans sources
     # The advisory database is fetched from the network, which not every build machine can reach.
-    if timeout 60 scripts/cargo-deny fetch db >/dev/null 2>&1; then
+    local limit=(timeout 60)
+    type -P timeout >/dev/null || limit=(env)
+    if "${limit[@]}" scripts/cargo-deny fetch db >/dev/null 2>&1; then
         check advisories scripts/cargo-deny --offline --log-level error check advisories
     else
         CI=false not_checked advisories "the advisory database cannot be reached"
@@ -181,6 +183,9 @@ prepare() {
     for part; do
         step "the tools of the part $part"
         install_packages "$part"
+        if [[ "$EUID" -ne 0 && " cli system " = *" $part "* ]]; then
+            note "some tests of the part $part need root, and will be listed as not checked"
+        fi
         ! filter_of "$part" >/dev/null || build=build_cluster_tests
     done
     # Ctrl-C ends both sides of a pipeline, whereas a background job would ignore it.

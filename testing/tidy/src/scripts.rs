@@ -78,8 +78,20 @@ fn the_long_tier_resumes_after_the_parts_that_have_passed_with_these_files() {
 }
 
 #[test]
+fn the_help_of_a_script_needs_no_build() {
+    for (command, line) in [
+        ("run --memory --help", "scripts/run --release"),
+        ("test lint --help", "scripts/test --all"),
+        ("setup --help", "scripts/setup --all"),
+    ] {
+        let help = shell(&format!("CXX=absent scripts/{command}"));
+        assert!(help.contains(line), "{command}: {help}");
+    }
+}
+
+#[test]
 fn the_workflows_run_every_part() {
-    for (workflow, flags) in [("ci.yml", "--list"), ("long.yml", "--long --list")] {
+    for (workflow, flags) in [("ci.yml", "--list"), ("long.yml", "--list --long")] {
         let text = std::fs::read_to_string(root().join(".github/workflows").join(workflow));
         let text = text.expect("the workflow exists");
         let jobs = text.lines().filter_map(|it| it.split_once("- parts: "));
