@@ -1,10 +1,10 @@
 # shellcheck shell=bash disable=SC2034,SC2154 # The files of this folder share variables.
 # The parts of the long tier, and the record of the commits at which they passed. A name such as
-# `sim-1of3` is the first of three shards. scripts/test sources this file.
+# `sim-1of2` is the first of two shards. scripts/test sources this file.
 
 long_parts=(
     basic lint helm inventory libraries bench cli
-    sim-{1,2,3}of3 clients-{1,2}of2 copies-{1,2}of2 system-{1,2}of2
+    sim-{copies,1of2,2of2} clients-{1,2}of2 copies-{1,2}of2 system-{1,2}of2
     seeds-{broker,cluster,state,bank,queue,tier,copies,operations,undo,log}
     release release-clients storm conformance-{1,2,3,4}of4 conformance-page
     upgrade-{c884998,46b5426,2d29d3fe,b89b036f}
@@ -17,6 +17,8 @@ part_seconds_max=1800
 # wrapped for the schedule tests (replica/src/sync.rs).
 on_release='binary_id(/^ottla-compat-tests::(clients|groups)$/) | binary_id(ottla-compat-tests::it)
     & test(/^(known_clients|login|pipelines|serializers|share::clients|tls|transactions)::/)'
+# Shards have equal numbers of tests, and this one alone takes as long as a shard.
+longest_simulation='package(=ottla-sim) & test(every_copy_has_each_committed_record)'
 
 select_long_variants() {
     export OTTLA_LONG=1 NEXTEST_PROFILE=long OTTLA_HTTP_EXAMPLES=100 OTTLA_POWER_CUTS=20
@@ -28,7 +30,7 @@ install_long_tools() {
     case "$1" in
         release-clients) install_tools clients ;;
         conformance-*) install_tools conformance ;;
-        seeds-*) install_tools sim ;;
+        seeds-* | sim-*) install_tools sim ;;
         storm) scripts/setup ip java kill make && scripts/clients go java ;;
         upgrade-*) scripts/setup jq kill libclang make protoc python ;;
         flink | table-engines) scripts/setup java kill make python ;;
@@ -79,6 +81,7 @@ run_long_part() {
     step "the tools of the part $part"
     install_long_tools "$part" || echo "-- some are missing: the summary lists their tests" >&2
     case "$part" in
+        sim-copies) with_test_build cluster_tests run_tests "$part" "$longest_simulation" ;;
         seeds-broker) with_test_build check "$part" simulate 2000 ;;
         seeds-cluster) with_test_build check "$part" simulate 300 "$kind" ;;
         seeds-state) with_test_build check "$part" simulate 40 "$kind" ;;
@@ -114,7 +117,8 @@ run_long_part() {
         portable) with_test_build check "$part" scripts/platforms portable ;;
         *)
             with_test_build cluster_tests run_tests "$part" \
-                "($(filter_of "${part%-?of?}")) - ($on_release)" --partition "count:$shard"
+                "($(filter_of "${part%-?of?}")) - ($on_release) - ($longest_simulation)" \
+                --partition "count:$shard"
             ;;
     esac
 }
