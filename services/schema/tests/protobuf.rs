@@ -536,3 +536,21 @@ fn records_without_a_bottom_are_refused() {
     }
     refused(schema.encode(&r#"{"m":"#.repeat(5000), None), "recursion");
 }
+
+#[test]
+fn json_that_is_too_deep_to_be_decoded_is_not_encoded() {
+    let schema = proto3(
+        "import 'google/protobuf/struct.proto';
+         message N { N n = 1; google.protobuf.Struct free = 2; }",
+    );
+    let nested = |levels: usize| format!("{}{{}}{}", r#"{"n":"#.repeat(levels), "}".repeat(levels));
+    // Each object in a Struct is three messages: a map entry, a Value and a Struct.
+    let free = |levels: usize| format!(r#"{{"free":{}}}"#, nested(levels));
+    for deepest in [nested(100), free(33)] {
+        let record = schema.encode(&deepest, None).unwrap();
+        assert_eq!(schema.decode(&record).unwrap(), deepest);
+    }
+    for too_deep in [nested(101), free(34)] {
+        refused(schema.encode(&too_deep, None), "more than 100 levels deep");
+    }
+}

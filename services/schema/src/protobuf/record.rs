@@ -7,6 +7,7 @@ use prost_reflect::{DynamicMessage, FileDescriptor, MessageDescriptor, ReflectMe
 
 use super::field::Field;
 use super::refuse;
+use super::to_json::MAX_DEPTH;
 use crate::Invalid;
 
 /// The maximum number of message indexes. No message is nested more deeply.
@@ -123,7 +124,7 @@ fn from_json(chosen: &MessageDescriptor, json: &str) -> Result<DynamicMessage, I
                 chosen.full_name()
             ))
         })?;
-    complete(&message)?;
+    check_decodable(&message, 0)?;
     Ok(message)
 }
 
@@ -165,16 +166,22 @@ pub(super) fn named(
         })
 }
 
-/// Checks that all required fields are set. The library would encode a message without them, and
-/// consumers would then fail on it.
-fn complete(message: &DynamicMessage) -> Result<(), Invalid> {
-    fn within(value: &Value) -> Result<(), Invalid> {
+/// Checks that all required fields are set, and that the message is not nested too deeply. The
+/// library would encode such a message, and consumers would then fail on it.
+fn check_decodable(message: &DynamicMessage, depth: usize) -> Result<(), Invalid> {
+    fn within(value: &Value, depth: usize) -> Result<(), Invalid> {
         match value {
-            Value::Message(message) => complete(message),
-            Value::List(values) => values.iter().try_for_each(within),
-            Value::Map(entries) => entries.values().try_for_each(within),
+            Value::Message(message) => check_decodable(message, depth + 1),
+            Value::List(values) => values.iter().try_for_each(|value| within(value, depth)),
+            // Each entry is encoded as a message.
+            Value::Map(map) => map.values().try_for_each(|value| within(value, depth + 1)),
             _ => Ok(()),
         }
+    }
+    if depth > MAX_DEPTH {
+        return refuse(format!(
+            "the record is nested more than {MAX_DEPTH} levels deep"
+        ));
     }
     match message
         .descriptor()
@@ -185,6 +192,6 @@ fn complete(message: &DynamicMessage) -> Result<(), Invalid> {
             "the required field {} is missing",
             field.full_name()
         )),
-        None => Field::set_in(message).try_for_each(|(_, value)| within(value)),
+        None => Field::set_in(message).try_for_each(|(_, value)| within(value, depth)),
     }
 }

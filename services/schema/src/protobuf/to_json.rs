@@ -14,7 +14,7 @@ use super::field::{Field, map_value_kind};
 use crate::Invalid;
 
 /// The maximum nesting depth of messages. Protobuf's own parsers have the same limit.
-const MAX_DEPTH: usize = 100;
+pub(super) const MAX_DEPTH: usize = 100;
 const ANY: &str = "google.protobuf.Any";
 /// The limit on JSON with defaults, where an empty message of two bytes has all its fields.
 const WITH_DEFAULTS_BYTES_MAX: usize = 64 << 20;
