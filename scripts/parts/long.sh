@@ -79,7 +79,7 @@ run_long_part() {
         basic | lint | helm | inventory | libraries) run_parts "$part" && return ;;
     esac
     step "the tools of the part $part"
-    install_long_tools "$part" || echo "-- some are missing: the summary lists their tests" >&2
+    install_long_tools "$part" || note_missing_tools
     case "$part" in
         sim-copies) with_test_build cluster_tests run_tests "$part" "$longest_simulation" ;;
         seeds-broker) with_test_build check "$part" simulate 2000 ;;

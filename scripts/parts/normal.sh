@@ -190,7 +190,7 @@ prepare() {
     done
     # Ctrl-C ends both sides of a pipeline, whereas a background job would ignore it.
     { "$build" >&2 || true; } | for part; do
-        install_clients "$part" || echo "-- some are missing: the summary lists their tests" >&2
+        install_clients "$part" || note_missing_tools
     done
 }
 

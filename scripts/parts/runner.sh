@@ -19,6 +19,10 @@ note() {
     echo "-- $1" | tee -a "$work/notes" >&2
 }
 
+note_missing_tools() {
+    echo "-- some tools are missing: the summary lists the tests that need them" >&2
+}
+
 # check NAME COMMAND...: runs one check, sets $outcome, and remembers a failure.
 check() {
     local started="$SECONDS"

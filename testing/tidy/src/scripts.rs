@@ -82,6 +82,7 @@ fn the_help_of_a_script_needs_no_build() {
     for (command, line) in [
         ("run --memory --help", "scripts/run --release"),
         ("test lint --help", "scripts/test --all"),
+        ("build --help", "scripts/build --quick"),
         ("setup --help", "scripts/setup --all"),
     ] {
         let help = shell(&format!("CXX=absent scripts/{command}"));
