@@ -1,6 +1,7 @@
 //! Tests of the replica manager that need requests, groups or a complete broker.
 
 mod assignments;
+mod base_offsets;
 mod compacted_offsets;
 mod failures;
 mod journal;

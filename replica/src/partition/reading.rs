@@ -216,7 +216,7 @@ impl Partition {
             let read = self.read_from(inner, effects, from, |log, upper| {
                 found_by_waiting(log, from, upper).map(Ok::<_, Infallible>)
             });
-            self.note_failure(&read, inner, effects);
+            self.note_failure(&read, from.offset, inner, effects);
             read.map(|Ok(read)| read)
         })
     }
@@ -232,7 +232,7 @@ impl Partition {
             let read = self.read_from(inner, effects, from, |log, upper| {
                 found_in_memory(log, from, upper, warmed)
             });
-            self.note_failure(&read, inner, effects);
+            self.note_failure(&read, from.offset, inner, effects);
             Ok(match read? {
                 Ok(read) => Reading::Found(read),
                 Err(cold) => Reading::Cold(cold),
@@ -270,11 +270,20 @@ impl Partition {
     fn note_failure<T>(
         &self,
         read: &Result<T, PartitionError>,
+        offset: Offset,
         inner: &Inner,
         effects: &mut Effects,
     ) {
         if let Err(PartitionError::Read(error)) = read {
             self.suspect(error);
+        }
+        // The scrubber reports only the damage in sealed segments.
+        if let Err(PartitionError::Read(ReadError::Corrupt { .. })) = read
+            && inner
+                .log()
+                .is_ok_and(|log| Some(offset) >= log.active_segment_base())
+        {
+            self.report_damage(offset);
         }
         if let Err(PartitionError::Read(ReadError::Io { source, .. })) = read {
             tracing::warn!(

@@ -11,6 +11,8 @@
 //! two consecutive empty ones. Only if nothing else is left does the client get the last one, which
 //! shows where the log ends. Non-blocking reads are in `cold.rs`.
 
+mod base_offsets;
+
 use std::borrow::Cow;
 use std::io;
 
@@ -380,6 +382,7 @@ impl Reader<'_> {
             end_position,
             end_offset,
         };
+        Self::check_first(&open, &first).in_segment(self.dir, segment)?;
         wanted.upper = wanted.upper.min(end_offset);
         let range = |batch_range: &SegmentRange| {
             let len_bytes = (batch_range.end - batch_range.start) as u32;
@@ -403,6 +406,8 @@ impl Reader<'_> {
         let Some(mut batches) = batches.in_segment(self.dir, segment)? else {
             return Ok(Piece::Enough);
         };
+        self.end_before_damage(&open, &mut batches)
+            .in_segment(self.dir, segment)?;
         if wanted.for_client {
             self.end_before_two_empty(&open, &first, &mut batches)
                 .in_segment(self.dir, segment)?;

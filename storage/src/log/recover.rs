@@ -384,6 +384,7 @@ impl Log {
         let mut buffer = std::mem::take(&mut walk.buffer);
         let mut scan = segment.scan(&*file, start, &mut buffer);
         scan.expected = self.log_end_offset;
+        scan.synced_to = walk.trusted;
         let ended = self.walk_batches(&mut scan, walk, &path, next);
         walk.buffer = buffer;
         ended.at_path(&path)
@@ -484,7 +485,16 @@ impl Log {
         // The CRC does not cover the base offset. If a jump past the end of a closed log were
         // believed, the intact batches after it would be truncated.
         let is_end_certain = walk.trusted.0 == i64::MAX && walk.promised == known_end;
-        if is_end_certain && known_end > Offset::ZERO && offset > known_end.max(self.log_end_offset)
+        // A scan that begins inside a segment does not know where the previous batch ends.
+        let knows_previous =
+            found.position == 0 || Some(self.log_end_offset) > self.active_segment_base();
+        let jumps_over_end = knows_previous
+            && self.log_end_offset < known_end
+            && found.header.last_offset() >= known_end;
+        if is_end_certain
+            && known_end > Offset::ZERO
+            && offset > self.log_end_offset
+            && (offset > known_end || jumps_over_end)
         {
             return Ok(Err(Fault::Offsets));
         }

@@ -4,6 +4,9 @@
 //! increase. A caller that distrusts the bytes must check the CRC as well. The caller provides the
 //! buffer. A large buffer indicates a long scan, for which the file is memory-mapped instead. The
 //! choice between mapping and reading is made here and, for whole batches, in [`DiskFile::view`].
+//!
+//! The CRC does not cover a batch's base offset. One that is too low overlaps the batch before it.
+//! One that is too high leaves a gap and overlaps the next batch, so a scan looks ahead at a gap.
 
 use std::io;
 
@@ -93,6 +96,10 @@ pub(crate) struct Scan<'a> {
     base_offset: Offset,
     /// The lowest offset at which the next batch may start.
     pub(crate) expected: Offset,
+    /// Data from this offset on may be a torn write, so it is no evidence against an earlier batch.
+    pub(crate) synced_to: Offset,
+    /// The position at which `expected` is exact, and not only a lower bound.
+    exact_at: u64,
     /// The position of the last corrupt control batch that [`Scan::next_readable`] has skipped.
     pub(crate) skipped_marker: Option<u64>,
     buffer: &'a mut [u8],
@@ -119,6 +126,8 @@ impl<'a> Scan<'a> {
             end,
             base_offset,
             expected,
+            synced_to: Offset(i64::MAX),
+            exact_at: 0,
             skipped_marker: None,
             buffer,
             start: 0,
@@ -143,9 +152,32 @@ impl<'a> Scan<'a> {
         let found = self
             .parse(position)?
             .map_err(|fault| ScanError::Bad { position, fault })?;
+        let follows_gap = position == self.exact_at && found.header.base_offset > self.expected;
+        if follows_gap && self.is_displaced(&found)? {
+            let fault = Fault::Offsets;
+            return Err(ScanError::Bad { position, fault });
+        }
         self.position = found.end();
+        self.exact_at = found.end();
         self.expected = found.header.last_offset().next();
         Ok(Some(found))
+    }
+
+    /// Whether an intact batch overlaps the next one, and would fit into the gap before that.
+    fn is_displaced(&mut self, found: &Found) -> io::Result<bool> {
+        let last_offset = found.header.last_offset();
+        let is_synced = self.expected < self.synced_to && last_offset.next() != self.synced_to;
+        if !is_synced || found.end() >= self.end {
+            return Ok(false);
+        }
+        let Ok(next) = self.parse(found.end())? else {
+            return Ok(false);
+        };
+        let next_offset = next.header.base_offset;
+        Ok(next_offset <= last_offset
+            && next_offset - self.expected > i64::from(found.header.last_offset_delta)
+            && self.crc_is_valid(found)?
+            && self.crc_is_valid(&next)?)
     }
 
     /// Returns the next batch whose CRC matches, and skips corrupt ranges.

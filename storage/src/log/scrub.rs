@@ -180,11 +180,13 @@ impl ScrubWork {
             let (position, fault) = match scan.next() {
                 Ok(None) => break,
                 Ok(Some(batch)) => {
-                    if scan.crc_is_valid(&batch)? {
+                    if !scan.crc_is_valid(&batch)? {
+                        (batch.position, Fault::Crc)
+                    } else if batch.header.last_offset() >= self.end {
+                        (batch.position, Fault::Offsets)
+                    } else {
                         found.batches += 1;
                         continue;
-                    } else {
-                        (batch.position, Fault::Crc)
                     }
                 }
                 Err(ScanError::Bad { position, fault }) => (position, fault),

@@ -59,6 +59,8 @@ pub(crate) struct Segment {
     pub(crate) base_offset: Offset,
     /// The size of the segment's batches. The file may be longer.
     pub(crate) size_bytes: u32,
+    /// The size that the segment had when its log was opened.
+    pub(crate) opened_bytes: u32,
     pub(crate) created_ms: i64,
     /// The first batch's maximum timestamp, once known.
     pub(crate) first_timestamp: Option<i64>,
@@ -91,6 +93,7 @@ impl Segment {
         Segment {
             base_offset,
             size_bytes,
+            opened_bytes: size_bytes,
             created_ms: now_ms,
             ..Segment::default()
         }
@@ -120,6 +123,7 @@ impl Segment {
         index: SegmentIndex,
     ) -> Segment {
         Segment {
+            opened_bytes: 0,
             in_swap: true,
             file: OnceLock::from(file),
             index: OnceLock::from(Box::new(index)),
@@ -141,6 +145,7 @@ impl Segment {
     /// Like [`Self::excerpt`], but without an index.
     pub(crate) fn without_index(&self) -> Segment {
         Segment {
+            opened_bytes: self.opened_bytes,
             in_swap: self.in_swap,
             unwritten: self.unwritten,
             released_largest: self.released_largest,

@@ -12,6 +12,8 @@ use uuid::Uuid;
 use super::*;
 use crate::disk::{MemoryDisk, RecordData};
 
+mod base_offsets;
+
 pub(super) fn client(now_ms: i64) -> AppendAt {
     AppendAt {
         leader_epoch: LeaderEpoch(0),

@@ -586,6 +586,7 @@ struct Reader {
     file: Arc<dyn DiskFile>,
     path: String,
     base_offset: Offset,
+    end_offset: Offset,
     size_bytes: u64,
     /// The position of the next batch. `expected` is its minimum base offset.
     position: u64,
@@ -609,6 +610,7 @@ impl Reader {
             file,
             path,
             base_offset: extent.base_offset,
+            end_offset: extent.end_offset,
             size_bytes: extent.size_bytes,
             position: 0,
             expected: extent.base_offset,
@@ -634,6 +636,10 @@ impl Reader {
         let checked =
             Found { position, header }.check(self.size_bytes, self.base_offset, self.expected);
         checked.map_err(|fault| self.bad(fault))?;
+        // With a damaged base offset, an old value would replace the newer ones of its key.
+        if header.last_offset() >= self.end_offset {
+            return Err(self.bad(Fault::Offsets));
+        }
         self.window(header.size_bytes(), pace, stats)?;
         self.position += header.size_bytes() as u64;
         self.expected = header.last_offset().next();

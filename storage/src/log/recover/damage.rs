@@ -38,7 +38,9 @@ impl Log {
             valid_batches_after += self.count_valid(segment, 0, &mut walk.buffer)?;
         }
         let mut salvaged = Vec::new();
-        if valid_batches_after > 0 && in_last {
+        // A closed log has no torn write, and a batch with a damaged base offset has its records.
+        let may_be_intact = fault == Fault::Offsets && walk.trusted.0 == i64::MAX;
+        if in_last && (valid_batches_after > 0 || may_be_intact) {
             salvaged.push(self.salvage_end(position)?);
         }
         for segment in later.iter().rev() {
@@ -50,7 +52,7 @@ impl Log {
             walk.report.truncated_bytes += self.truncate_last(position)?;
         }
         let kind = match valid_batches_after {
-            0 => DamageKind::TornTail,
+            0 if salvaged.is_empty() => DamageKind::TornTail,
             _ => DamageKind::CutOff {
                 valid_batches_after,
                 salvaged,
