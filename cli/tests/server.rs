@@ -230,7 +230,7 @@ fn the_version_names_the_commit_and_the_feature_level() {
     assert_eq!(
         String::from_utf8(output.stdout).unwrap(),
         format!(
-            "ottla 0.5.0 (commit {commit}, feature level 2)
+            "ottla 0.5.0 (commit {commit}, feature level 3)
 "
         )
     );

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::Command;
 
 /// The level of `ottla.version` that the built binary finalises.
-pub const NEWEST_LEVEL: i64 = 2;
+pub const NEWEST_LEVEL: i64 = 3;
 
 /// The level from which an archive has an owner.
 pub const OWNERS_LEVEL: i64 = 2;

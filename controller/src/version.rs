@@ -75,8 +75,10 @@ impl Level {
     pub const UNREGISTERED_CONTROLLERS: Level = Level(2);
     /// From this level on, a table keeps its schemas, follows migrations, and may be partitioned.
     pub const TABLE_HISTORIES: Level = Level(2);
+    /// From this level on, `broker.session.timeout.ms` has Kafka's default.
+    pub const LONG_SESSIONS: Level = Level(3);
     /// The highest level that this release supports.
-    pub const NEWEST: Level = Level(2);
+    pub const NEWEST: Level = Level(3);
 
     /// The level that the cluster has finalised.
     pub fn of(image: &MetadataImage) -> Level {

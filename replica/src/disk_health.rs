@@ -1,7 +1,7 @@
 //! The state of this broker's disks, as its heartbeats report it. Nothing here blocks on a disk.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use ottla_controller::decide::DiskProblem;
 
@@ -23,16 +23,17 @@ impl DiskHealth {
         }
     }
 
-    /// Whether a probe has found the disk of the metadata log to be stalled.
-    pub fn is_metadata_stalled(&self, now: Instant) -> bool {
+    /// Whether a probe has found the disk of the metadata log to be stalled for `timeout`.
+    pub fn is_metadata_stalled(&self, timeout: Duration, now: Instant) -> bool {
         let mut dirs = self.log_dirs.iter();
-        dirs.any(|dir| dir.has_metadata() && dir.watchdog.has_expired(now))
+        dirs.any(|dir| dir.has_metadata() && dir.watchdog.has_run_for(timeout, now))
     }
 
-    /// Reports the data that is on stalled, full or read-only disks.
-    pub fn disk_problem(&self, now: Instant) -> DiskProblem {
-        let is_troubled =
-            |dir: &&Arc<LogDir>| dir.is_hung(now) || !dir.space.state().takes_records();
+    /// Reports the data that is on full or read-only disks, or on disks stalled for `timeout`.
+    pub fn disk_problem(&self, timeout: Duration, now: Instant) -> DiskProblem {
+        let is_troubled = |dir: &&Arc<LogDir>| {
+            dir.watchdog.has_run_for(timeout, now) || !dir.space.state().takes_records()
+        };
         let troubled: Vec<_> = self.log_dirs.online().filter(is_troubled).collect();
         let mut disk_problem = DiskProblem {
             metadata: troubled.iter().any(|dir| dir.has_metadata()),

@@ -6,7 +6,7 @@
 //! Both work from the lists in `replica/src/partition/isr_check.rs`, so idle partitions cost
 //! nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -19,13 +19,9 @@ use crate::following::Key;
 use crate::live_config::LiveConfig;
 use crate::metadata::MetadataCache;
 use crate::partition::map::PartitionMap;
-use crate::partition::{LagLimits, Partition, PartitionContext};
+use crate::partition::{IsrCheck, Partition, PartitionContext};
 use crate::task::Notifier;
 use crate::trust::Trust;
-
-/// The number of fetch wait periods for which a follower may be silent. An idle follower fetches at
-/// least once per period.
-pub(crate) const SILENT_FETCHES: u32 = 4;
 
 /// The partitions with a pending ISR change; see the module documentation.
 pub struct IsrChanges {
@@ -70,23 +66,28 @@ impl IsrChanges {
         }
     }
 
-    /// Returns the ISR changes to propose now. Checks the partitions with a pending expansion. The
-    /// periodic check also visits those whose followers may be lagging or silent.
-    pub fn take(&self, is_periodic: bool, now: Instant) -> Vec<(Arc<Partition>, IsrChange)> {
+    /// Returns a check by the metadata and the configuration alone.
+    pub fn check_at(&self, now: Instant) -> IsrCheck {
         let image = self.metadata.image();
         let alive = image.brokers.alive();
-        let registrations = alive.map(|broker| (broker.id, broker.epoch)).collect();
-        let config = self.live_config.get();
-        let lag_limits = LagLimits {
-            silent: Duration::from_millis(config.replication.fetch_wait_max_ms) * SILENT_FETCHES,
-            behind: Duration::from_millis(config.replication.lag_time_max_ms),
-        };
+        IsrCheck {
+            now,
+            registrations: alive.map(|broker| (broker.id, broker.epoch)).collect(),
+            lag_max: Duration::from_millis(self.live_config.get().replication.lag_time_max_ms),
+            unresponsive: BTreeSet::new(),
+            may_shrink: true,
+        }
+    }
+
+    /// Returns the ISR changes to propose now. Checks the partitions with a pending expansion. The
+    /// periodic check also visits those whose followers may be lagging or silent.
+    pub fn take(&self, is_periodic: bool, check: &IsrCheck) -> Vec<(Arc<Partition>, IsrChange)> {
         let mut partitions = std::mem::take(&mut *self.wanted.lock());
         if is_periodic {
-            partitions.extend(self.take_listed(lag_limits, now));
+            partitions.extend(self.take_listed(check));
         }
         let propose = |partition: Arc<Partition>| {
-            let change = partition.propose_isr(&registrations, lag_limits, now);
+            let change = partition.propose_isr(check);
             if is_periodic {
                 partition.finish_isr_check();
             }
@@ -96,7 +97,7 @@ impl IsrChanges {
     }
 
     /// Takes the partitions that the periodic check must visit off its list.
-    fn take_listed(&self, lag_limits: LagLimits, now: Instant) -> BTreeMap<Key, Arc<Partition>> {
+    fn take_listed(&self, check: &IsrCheck) -> BTreeMap<Key, Arc<Partition>> {
         let list = &self.context.isr_check;
         let mut due = BTreeMap::new();
         for partition in list.take_partitions() {
@@ -106,7 +107,7 @@ impl IsrChanges {
                 partition.list_for_isr_check();
             }
         }
-        if list.has_session_fallen_silent(lag_limits.silent.min(lag_limits.behind), now) {
+        if list.has_session_fallen_silent(check.lag_max, check.now) {
             let all = self.partitions.all().into_iter();
             due.extend(all.map(|partition| (partition.key(), partition)));
         }

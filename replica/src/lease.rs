@@ -1,13 +1,16 @@
 //! The leader lease: the time until which the controller is certain to regard this broker as the
 //! leader of its partitions. After that the broker may have been replaced, and records that only it
-//! has acknowledged would be lost, so it stops acknowledging them. Writes with `acks=all` need no
-//! lease, because the followers would not replicate them.
+//! has acknowledged would be lost, so it stops acknowledging them alone. Writes with `acks=all`
+//! need no lease, because the followers would not replicate them.
+//!
+//! A *grace period* follows the lease, in which silence alone does not get the broker fenced. The
+//! broker then treats `acks=1` as `acks=all`, so that a short gap neither fails nor loses a write.
 //!
 //! `broker/src/cluster/peers/heartbeats.rs` renews the lease.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
 
@@ -17,6 +20,7 @@ use arc_swap::ArcSwapOption;
 pub struct Lease {
     /// Every network thread reads this for every append with `acks=1`, so it has no lock.
     end: ArcSwapOption<Instant>,
+    grace_us: AtomicU64,
     is_stalled: AtomicBool,
     is_behind: AtomicBool,
 }
@@ -27,10 +31,29 @@ impl Lease {
         self.end.store(end.map(Arc::new));
     }
 
+    pub fn set_grace(&self, grace: Duration) {
+        let grace_us = u64::try_from(grace.as_micros()).unwrap_or(u64::MAX);
+        self.grace_us.store(grace_us, Ordering::Release);
+    }
+
     pub fn holds(&self, now: Instant) -> bool {
+        self.holds_with(Duration::ZERO, now)
+    }
+
+    /// Whether the lease holds, or at least its grace period does.
+    pub fn is_in_grace(&self, now: Instant) -> bool {
+        let grace_us = self.grace_us.load(Ordering::Acquire);
+        self.holds_with(Duration::from_micros(grace_us), now)
+    }
+
+    fn holds_with(&self, grace: Duration, now: Instant) -> bool {
         !self.is_stalled()
             && !self.is_behind.load(Ordering::Acquire)
-            && self.end.load().as_deref().is_none_or(|end| now < *end)
+            && self
+                .end
+                .load()
+                .as_deref()
+                .is_none_or(|end| now < *end + grace)
     }
 
     /// Suspends or resumes the lease. A broker that cannot write its metadata log would not learn
@@ -51,8 +74,6 @@ impl Lease {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use crate::clock::{Clock as _, RealClock};
 

@@ -40,7 +40,7 @@ mod transactions;
 pub(crate) mod truncating;
 mod writing;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -48,7 +48,7 @@ use std::time::{Duration, Instant};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use ottla_config::TopicConfig;
 use ottla_controller::command::IsrChange;
-use ottla_controller::record::{BrokerEpoch, PartitionEpoch};
+use ottla_controller::record::PartitionEpoch;
 use ottla_controller::tier::TierState;
 use ottla_metrics::PartitionCounters;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId, TopicPartition};
@@ -79,7 +79,7 @@ pub use divergence::{Divergence, Truncation};
 pub use fetch_clock::FetchClock;
 pub use following::{FollowFrom, FollowPositions, LeaderOffsets, Replicated};
 pub use guarded_log::GuardedLog;
-pub use insync::{Assignment, LagLimits};
+pub use insync::{Assignment, FOLLOWER_STALL, IsrCheck};
 pub use moving::{Copied, FutureSample};
 pub use reading::{
     ColdPart, Follower, Isolation, PartitionRead, Progress, ReadFrom, Reading, Warmed, Watermarks,
@@ -690,24 +690,18 @@ impl Partition {
     }
 
     /// Returns the ISR shrink or expansion that the leader proposes, if any. Call
-    /// [`Partition::isr_refused`] if the controller rejects it. `registrations` holds the epochs of
-    /// the live brokers.
-    pub fn propose_isr(
-        &self,
-        registrations: &BTreeMap<BrokerId, BrokerEpoch>,
-        lag_limits: LagLimits,
-        now: Instant,
-    ) -> Option<IsrChange> {
+    /// [`Partition::isr_refused`] if the controller rejects it.
+    pub fn propose_isr(&self, check: &IsrCheck) -> Option<IsrChange> {
         self.with_lock_timeout(|inner, effects| {
             let high_watermark = inner.state.high_watermark();
             let began = inner.state.epoch_start_offset();
+            let own = inner.state.kept_here();
             let change = inner.state.insync.maybe_shrink_or_expand_isr(
                 self.key(),
                 high_watermark,
                 began,
-                registrations,
-                lag_limits,
-                now,
+                own,
+                check,
             );
             let readable = inner.state.followers_moved();
             self.became_readable(inner, readable, effects);
@@ -733,6 +727,13 @@ impl Partition {
         let is_followed =
             || self.with_lock_timeout(|inner, _| Ok(inner.state.insync.is_followed(now)));
         has_lapsed && !is_followed().unwrap_or(false)
+    }
+
+    /// Whether all in-sync followers have fetched from this leader after `time`.
+    pub fn is_followed_since(&self, time: Instant, now: Instant) -> bool {
+        let span = now.saturating_duration_since(time);
+        self.with_lock_timeout(|inner, _| Ok(inner.state.insync.is_followed_within(span, now)))
+            .unwrap_or(false)
     }
 
     /// Called for a client whose offset is beyond this log. Fails if the lease has expired, because

@@ -36,7 +36,8 @@ use ottla_broker::cluster::controller_driver::{
 use ottla_broker::cluster::controller_handle::ControllerHandle as _;
 use ottla_broker::cluster::peers::processes::check_takeover;
 use ottla_broker::cluster::peers::{
-    Greeting, MembershipState, NOT_REGISTERED, PeerMessage, Rejection, Unknown, raft_frame,
+    Greeting, MembershipState, NOT_REGISTERED, PeerMessage, Rejection, SessionTimeout, Unknown,
+    raft_frame,
 };
 
 type ForwardCallback = Box<dyn FnOnce(ForwardOutcome) + Send>;
@@ -71,7 +72,7 @@ pub(crate) struct Network {
     pub(crate) incarnation: Uuid,
     /// The id of the metadata directory, once that is open.
     pub(crate) directory_id: OnceLock<DirectoryId>,
-    session: Duration,
+    session: SessionTimeout,
     answers_at: Option<(String, u16)>,
     /// Whether this node may vote in the metadata quorum.
     votes: bool,
@@ -121,7 +122,7 @@ impl Network {
         let node = BrokerId(config.node_id);
         Arc::new(Network {
             authenticator: Arc::clone(authenticator),
-            session: Duration::from_millis(replication.session_timeout_ms),
+            session: SessionTimeout::of(config),
             answers_at: config
                 .advertised_listeners
                 .first()

@@ -26,7 +26,7 @@ use arc_swap::ArcSwap;
 use ottla_controller::decide::ReportedEnds;
 use ottla_controller::raft::{Announcement, PeerHistory};
 use ottla_controller::record::{BrokerEpoch, ControllerAddress};
-use ottla_controller::version::ClusterVersions;
+use ottla_controller::version::{ClusterVersions, Level};
 use ottla_controller::{
     Command, CommandReply, Controller, ControllerError, Event, LogEnd, QuorumState, Refusal,
     StepError,
@@ -42,7 +42,7 @@ use crate::cluster::controller_handle::{ControllerHandle, Done, HistoryCallback}
 use crate::cluster::forwarded::Forwarded;
 use crate::cluster::peers::heartbeats::{Heartbeats, QuorumView};
 use crate::cluster::peers::processes::Processes;
-use crate::cluster::peers::{Greeting, MembershipState, claims};
+use crate::cluster::peers::{Greeting, MembershipState, SessionTimeout, claims};
 use crate::cluster::publisher::{Publisher, concerns_partitions};
 use crate::cluster::suspects::Suspects;
 use placements::Check;
@@ -310,6 +310,10 @@ impl ControllerHandle for ControllerQueue {
         self.heartbeats.is_stalled(now)
     }
 
+    fn unresponsive(&self, now: Instant) -> BTreeSet<BrokerId> {
+        self.heartbeats.unresponsive(now)
+    }
+
     fn suspects(&self) -> &Suspects {
         &self.suspects
     }
@@ -326,7 +330,7 @@ pub struct ClusterPeers {
     /// announces itself as a voter is accepted.
     pub voters: Vec<BrokerId>,
     /// The broker session timeout: how long a broker may go without a heartbeat.
-    pub session: Duration,
+    pub session: SessionTimeout,
     /// The incarnation id of this process, as sent in its heartbeats.
     pub incarnation: Uuid,
     /// True if this node has no metadata and will receive it from an existing quorum.
@@ -372,7 +376,7 @@ impl ControllerDriver {
     ) -> ControllerDriver {
         let (incarnation, session) = match &cluster_peers {
             Some(cluster_peers) => (cluster_peers.incarnation, cluster_peers.session),
-            None => (Uuid::nil(), Duration::ZERO),
+            None => (Uuid::nil(), SessionTimeout::default()),
         };
         let heartbeats = Heartbeats::new(controller.node_id(), incarnation, session, disks, now);
         ControllerDriver {
@@ -387,7 +391,7 @@ impl ControllerDriver {
             awake_since: None,
             unfence_requested_at: None,
             leader_since: None,
-            processes: Processes::new(session),
+            processes: Processes::default(),
             claimed_since: BTreeMap::new(),
             reported_ends: ReportedEnds::default(),
             forwarded: Forwarded::new(),
@@ -481,6 +485,7 @@ impl ControllerDriver {
             return;
         };
         let image = self.controller.image();
+        self.event_queue.heartbeats.note_level(Level::of(&image));
         let decides = self.controller.is_leader() && image.term == quorum.leader_epoch;
         let fenced = image.brokers.iter().filter(|broker| broker.fenced);
         let quorum_view = QuorumView {

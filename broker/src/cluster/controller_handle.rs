@@ -1,11 +1,13 @@
 //! The interface through which the parts of a broker reach the controller.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
 use ottla_controller::raft::History;
 use ottla_controller::version::ClusterVersions;
 use ottla_controller::{Command, CommandReply, ControllerError, QuorumState};
+use ottla_protocol::types::BrokerId;
 use ottla_replica::lease::Lease;
 
 use crate::cluster::suspects::Suspects;
@@ -31,6 +33,8 @@ pub trait ControllerHandle: Send + Sync {
     /// Whether this node is unable to write its metadata log, in which case its metadata may be
     /// stale.
     fn is_stalled(&self, now: Instant) -> bool;
+    /// The nodes that the voters do not hear at the moment, or that can write to no disk.
+    fn unresponsive(&self, now: Instant) -> BTreeSet<BrokerId>;
     /// The brokers that are suspected of having failed.
     fn suspects(&self) -> &Suspects;
 }

@@ -9,6 +9,7 @@ use ottla_replica::live_config::LiveConfig;
 use ottla_replica::manager::ReplicaManager;
 use ottla_replica::metadata::MetadataCache;
 use ottla_replica::partition::map::PartitionMap;
+use ottla_replica::partition::{FOLLOWER_STALL, IsrCheck};
 use ottla_replica::task::{self, Task};
 use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
@@ -38,6 +39,8 @@ const PARTITIONS_MAX: usize = 1_000;
 
 /// How often a leader checks whether the ISR must shrink because followers have fallen behind.
 const ISR_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// A check that is this late shows that the broker itself was paused.
+const PAUSE: Duration = Duration::from_secs(1);
 
 /// The parts of a broker that these tasks use.
 pub(crate) struct Parts {
@@ -102,9 +105,13 @@ pub(crate) fn isr_task(parts: Parts) -> impl Task {
     let mut next_check: Option<Instant> = None;
     // The metadata offset at which the internal topics were last checked for missing replicas.
     let mut checked_metadata = None;
+    let mut resumed_at: Option<Instant> = None;
     task::from_fn(Some(parts.isr_changes.notifier()), move |executor| {
         let now = executor.now();
         let is_due = next_check.is_none_or(|due| now >= due);
+        if next_check.is_some_and(|due| now >= due + PAUSE) {
+            resumed_at = Some(now);
+        }
         if is_due {
             next_check = Some(now + ISR_CHECK_INTERVAL);
             for report in reports_of_logs(&parts)
@@ -114,7 +121,12 @@ pub(crate) fn isr_task(parts: Parts) -> impl Task {
                 parts.controller.submit(report, Box::new(drop));
             }
         }
-        propose_isr(&parts, is_due, now);
+        let check = IsrCheck {
+            unresponsive: parts.controller.unresponsive(now),
+            may_shrink: resumed_at.is_none_or(|at| now >= at + FOLLOWER_STALL),
+            ..parts.isr_changes.check_at(now)
+        };
+        propose_isr(&parts, is_due, &check);
         let applied = parts.metadata.image().applied;
         if is_due && checked_metadata.replace(applied) != Some(applied) {
             grow_internal_topics(&parts);
@@ -139,8 +151,8 @@ pub(crate) fn preferred_election_task(parts: Parts) -> impl Task {
 
 /// Submits the pending ISR changes (shrink or expand) of this broker's partitions to the
 /// controller. The periodic check also shrinks the ISR when a follower has stopped fetching.
-fn propose_isr(parts: &Parts, is_periodic: bool, now: Instant) {
-    let mut changes = parts.isr_changes.take(is_periodic, now);
+fn propose_isr(parts: &Parts, is_periodic: bool, check: &IsrCheck) {
+    let mut changes = parts.isr_changes.take(is_periodic, check);
     let image = parts.metadata.image();
     let Some(own) = image.brokers.get(parts.node_id) else {
         return;

@@ -7,8 +7,10 @@ pub mod formation;
 pub mod heartbeats;
 mod message;
 pub mod processes;
+mod session_timeout;
 
 pub use message::{
     Frame, FrameError, Greeting, MembershipState, NOT_REGISTERED, PeerMessage, Rejection, Unknown,
     next_frame, raft_frame,
 };
+pub use session_timeout::SessionTimeout;

@@ -97,6 +97,10 @@ impl ControllerHandle for InlineController {
         false
     }
 
+    fn unresponsive(&self, _: std::time::Instant) -> std::collections::BTreeSet<BrokerId> {
+        std::collections::BTreeSet::new()
+    }
+
     fn suspects(&self) -> &Suspects {
         &self.suspects
     }

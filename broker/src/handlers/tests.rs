@@ -362,7 +362,7 @@ fn features_are_updated_all_or_none() {
     let expected = [
         ("group.version", 1),
         ("metadata.version", 20),
-        ("ottla.version", 2),
+        ("ottla.version", 3),
         ("share.version", 2),
         ("streams.version", 1),
         ("transaction.version", 2),

@@ -24,6 +24,8 @@ use crate::broker::Broker;
 
 /// A voter that is missing more committed entries than this is reported as lagging.
 const VOTER_LAG_MAX: i64 = 1_000;
+/// A voter that has sent no heartbeat for this long is reported, although it is not fenced yet.
+const VOTER_SILENCE_MAX_MS: u64 = 3_000;
 
 /// Returns all problems, most severe first.
 pub fn problems(broker: &Broker) -> Vec<Problem> {
@@ -63,7 +65,7 @@ pub fn problems(broker: &Broker) -> Vec<Problem> {
     all.extend(health::DECOMMISSIONING.of(nodes(|state| state.is_decommissioning)));
     let deleted = image.topics.hidden_with_name(SCHEMAS_TOPIC);
     all.extend(health::SCHEMAS_DELETED.of(deleted.map(|id| format!("{SCHEMAS_TOPIC}, id {id}"))));
-    all.extend(voters_behind(broker, &quorum));
+    all.extend(voters_behind(&quorum));
     all.extend(of_partitions(broker, &image));
     all.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
     all
@@ -90,13 +92,12 @@ fn of_metadata(broker: &Broker, quorum: &QuorumState, now: Instant) -> Vec<Probl
 
 /// Reports lagging voters. Only the quorum leader knows the voters' progress; other nodes use the
 /// state that it reports.
-fn voters_behind(broker: &Broker, quorum: &QuorumState) -> Option<Problem> {
+fn voters_behind(quorum: &QuorumState) -> Option<Problem> {
     let leader = quorum.voters.iter().find(|v| Some(v.id) == quorum.leader)?;
     leader.silent_ms?;
-    let session_ms = broker.config.replication.session_timeout_ms;
     let keeps_up = |voter: &ReplicaState| {
         let end = voter.log_end_offset;
-        voter.silent_ms.is_some_and(|ms| ms <= session_ms)
+        voter.silent_ms.is_some_and(|ms| ms <= VOTER_SILENCE_MAX_MS)
             && end.is_some_and(|end| end.0 + VOTER_LAG_MAX >= quorum.high_watermark.0)
     };
     let behind = quorum.voters.iter().filter(|voter| !keeps_up(voter));

@@ -310,7 +310,10 @@ fn weather(rounds: usize, wanted: Option<Fault>) -> Result<()> {
 
 impl Storm {
     fn gather(folder: &std::path::Path) -> Result<Storm> {
-        let mut cluster = Cluster::planned_on(folder, 3, hosts::on_host)?;
+        // With the default session, a freeze or a disconnection would end before any failover.
+        let mut cluster = Cluster::planned_on(folder, 3, |settings| {
+            hosts::on_host(settings.with("broker.session.timeout.ms", 1_500))
+        })?;
         (1..=3).try_for_each(|number| cluster.begin(number))?;
         cluster.wait_until_ready()?;
         let topics = ["rdkafka", "java", "go"].map(|name| format!("storm-{name}"));

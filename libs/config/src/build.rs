@@ -117,10 +117,6 @@ pub struct ConfigError {
 #[error("{}", Vec::from_iter(.0.iter().map(ToString::to_string)).join("\n"))]
 pub struct ConfigErrors(pub Vec<ConfigError>);
 
-/// The broker session timeout that applies unless the operator sets `broker.session.timeout.ms`. It
-/// can be this short because Ottla has no multi-second pauses like a JVM's.
-const SESSION_MS: u64 = 1_500;
-
 /// Keys whose replication factor is clamped to the number of brokers.
 const CLAMPED_FACTORS: &[&str] = &[
     "offsets.topic.replication.factor",
@@ -383,8 +379,7 @@ impl Builder<'_> {
         let key = "broker.session.timeout.ms";
         let named = self.values.named_by_operator(key).is_some();
         let session = self.value(key).filter(|_| named);
-        config.replication.session_timeout_ms =
-            session.map_or(SESSION_MS, |value| value.integer().unsigned_abs());
+        config.replication.session_timeout_ms = session.map(|value| value.integer().unsigned_abs());
         if config.replication.voters.is_empty() {
             for server in servers {
                 match parse_address(&server) {

@@ -150,8 +150,8 @@ pub struct Replication {
     /// The listener for connecting to controllers, even if this node does not bind it.
     pub controller_listener: Option<(ListenerName, SecurityProtocol)>,
     /// The time without heartbeats after which a broker is fenced and its partitions get new
-    /// leaders.
-    pub session_timeout_ms: u64,
+    /// leaders, if the operator has set it. The default depends on the cluster's feature level.
+    pub session_timeout_ms: Option<u64>,
     pub leader_rebalance: bool,
     pub leader_check_interval_seconds: u64,
     /// The number of replica fetchers for each leader: `num.replica.fetchers`, from 1 to 64.

@@ -15,21 +15,19 @@ use ottla_storage::log::{AppendTimeMetadata, Removals};
 use super::followed::Followed;
 use super::{BACKOFF, COPY_PAUSE_MAX, FetcherParts};
 use crate::clock::Times;
-use crate::isr_changes::SILENT_FETCHES;
 use crate::partition::{
-    Divergence, FollowFrom, LeaderOffsets, Partition, PartitionError, Truncation,
+    Divergence, FOLLOWER_STALL, FollowFrom, LeaderOffsets, Partition, PartitionError, Truncation,
 };
 
 /// Returns the backoff after an error. A replica whose disk is full stops fetching until the leader
 /// has shrunk the ISR. If it kept fetching, producers would wait for it until
 /// `replica.lag.time.max.ms` expires.
-pub(super) fn backoff(parts: &FetcherParts, partition: &Partition, refused: &Refused) -> Duration {
+pub(super) fn backoff(partition: &Partition, refused: &Refused) -> Duration {
     let is_unwritten = matches!(refused, Refused::Here(PartitionError::Append(_)));
     if !is_unwritten || partition.log_dir().space.state().takes_records() {
         return BACKOFF;
     }
-    let wait_ms = parts.live_config.get().replication.fetch_wait_max_ms;
-    Duration::from_millis(wait_ms) * (SILENT_FETCHES + 2)
+    FOLLOWER_STALL + Duration::from_secs(1)
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -15,8 +15,6 @@ use crate::following::Key;
 const CREDITS: u64 = 16;
 /// The number of credits that together allow `replica.fetch.response.max.bytes`.
 const CREDITS_PER_RESPONSE_MAX: u64 = 4;
-/// A sync is overdue after this many times `replica.fetch.wait.max.ms`.
-const STALL_FETCHES: u32 = 2;
 
 /// Returns the bytes that one fetcher may have under way. The fetchers divide one memory budget,
 /// which holds at least the one window that `replica.fetch.response.max.bytes` asks for.
@@ -40,15 +38,13 @@ impl Fetcher {
         self.publish_state(parts);
         let has_news = self.partitions.take_changes(parts, self.id);
         self.partitions.resume(now);
-        let stall_after = Duration::from_millis(config.fetch_wait_max_ms) * STALL_FETCHES;
         let partitions = &mut self.partitions;
-        self.syncs
-            .take_finished(stall_after, now, |key, is_overdue| {
-                partitions.moved.insert(key);
-                if let Some(followed) = partitions.all.get_mut(&key) {
-                    followed.is_stalled |= is_overdue;
-                }
-            });
+        self.syncs.take_finished(now, |key, is_overdue| {
+            partitions.moved.insert(key);
+            if let Some(followed) = partitions.all.get_mut(&key) {
+                followed.is_stalled |= is_overdue;
+            }
+        });
         match self.session.mode {
             Mode::Stream => self.continue_stream(parts, config, now),
             _ if self.session.in_flight == 0 => Ok(Vec::from_iter(self.fetch(parts, config, now))),

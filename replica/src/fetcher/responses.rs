@@ -155,7 +155,7 @@ impl Fetcher {
                 );
                 let moves = &parts.following.moves;
                 moves.partition_failed(&partition.topic, key.1, &refused, times.now);
-                let until = times.now + backoff(parts, &partition, &refused);
+                let until = times.now + backoff(&partition, &refused);
                 self.partitions.pause(key, until);
             }
         }

@@ -17,6 +17,8 @@ use crate::purgatory::{ConnectionSignal, ProduceWait, Waiter};
 /// The polling interval while waiting for a sync, because a truncation or a disk error may send no
 /// notification.
 pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(200);
+/// A sync is overdue if its log directory has finished no other sync for this long.
+const SYNC_STALL: Duration = Duration::from_secs(1);
 /// An append above this size does not go through the journal.
 const SMALL_BYTES_MAX: u64 = 256 << 10;
 
@@ -38,6 +40,7 @@ struct Group {
     appends: Vec<Unsynced>,
     wait: Arc<ProduceWait>,
     dir: Arc<LogDir>,
+    /// The time of the appends, or of the directory's last finished sync if that is later.
     since: Instant,
 }
 
@@ -119,19 +122,26 @@ impl Syncs {
         }
     }
 
-    /// Removes the appends that no longer wait, or have waited for `stall_after`. Passes each one's
+    /// A disk that finishes syncs is slow but not stalled, however long its queue is.
+    fn note_progress(&mut self, now: Instant) {
+        let synced = self.groups.iter().filter(|group| group.wait.is_complete());
+        let dirs = Vec::from_iter(synced.map(|group| Arc::as_ptr(&group.dir)));
+        for group in &mut self.groups {
+            if dirs.contains(&Arc::as_ptr(&group.dir)) {
+                group.since = now;
+            }
+        }
+    }
+
+    /// Removes the appends that no longer wait, or whose sync is overdue. Passes each one's
     /// partition to `finished`, with whether its sync is overdue.
-    pub(super) fn take_finished(
-        &mut self,
-        stall_after: Duration,
-        now: Instant,
-        mut finished: impl FnMut(Key, bool),
-    ) {
+    pub(super) fn take_finished(&mut self, now: Instant, mut finished: impl FnMut(Key, bool)) {
         let looks = self.look_at.is_some_and(|at| at <= now);
         if !self.signal.take() && !looks {
             return;
         }
-        let is_overdue = |group: &Group| looks && now >= group.since + stall_after;
+        self.note_progress(now);
+        let is_overdue = |group: &Group| looks && now >= group.since + SYNC_STALL;
         let is_over = |group: &mut Group| {
             group.wait.is_complete()
                 || is_overdue(group)

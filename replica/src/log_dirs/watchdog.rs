@@ -24,8 +24,11 @@ impl Watchdog {
     }
 
     pub fn has_expired(&self, now: Instant) -> bool {
-        self.0
-            .lock()
-            .is_some_and(|began| now > began + PROBE_TIMEOUT)
+        self.has_run_for(PROBE_TIMEOUT, now)
+    }
+
+    /// Whether a probe has been running for longer than `timeout`.
+    pub fn has_run_for(&self, timeout: Duration, now: Instant) -> bool {
+        self.0.lock().is_some_and(|began| now > began + timeout)
     }
 }

@@ -7,6 +7,11 @@
 //! while the ISR is smaller than `min.insync.replicas`. A partition with a single replica has no
 //! followers to wait for.
 //!
+//! A follower leaves the ISR when it has lagged for `replica.lag.time.max.ms`. It leaves earlier
+//! only if it is *stalled* and the others are enough to commit the writes that wait for it. A gap
+//! in its fetches does not show a stall, because a busy link causes that too. It must also have
+//! withdrawn the partition from its session, or be unresponsive to the voters.
+//!
 //! The fetches of a follower at the log end do not visit the partition, which reads their times
 //! from the clock of the follower's session (`replica/src/partition/fetch_clock.rs`).
 //!
@@ -14,7 +19,7 @@
 //! kept as both offset and byte position. If there are very many, only some are kept, which merely
 //! wakes a delayed fetch a little early or late.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -101,13 +106,25 @@ impl Assignment {
     }
 }
 
-/// The replica lag limits: how long a follower may stop fetching, and how long it may lag, before
-/// it is removed from the ISR.
-#[derive(Debug, Clone, Copy)]
-pub struct LagLimits {
-    pub silent: Duration,
-    pub behind: Duration,
+/// What one check of the ISRs knows, besides the state of each partition.
+#[derive(Debug, Clone)]
+pub struct IsrCheck {
+    pub now: Instant,
+    /// The broker epochs of the live brokers.
+    pub registrations: BTreeMap<BrokerId, BrokerEpoch>,
+    /// `replica.lag.time.max.ms`.
+    pub lag_max: Duration,
+    /// The brokers that the voters do not hear, or that can write to no disk.
+    pub unresponsive: BTreeSet<BrokerId>,
+    /// False just after a pause of this broker, when fetches may still wait in its sockets.
+    pub may_shrink: bool,
 }
+
+/// A follower is not considered stalled before it has been silent for this long.
+pub const FOLLOWER_STALL: Duration = Duration::from_secs(2);
+/// How long a leader waits for a responsive follower's first fetch, and for the controller to
+/// clear the ELR.
+const RESPONSE_WAIT: Duration = Duration::from_secs(9);
 
 /// Compaction waits for a follower that has made progress within this time. It must exceed
 /// `COPY_PAUSE_MAX` in `fetcher.rs`, the time for which followers rely on this.
@@ -133,6 +150,11 @@ struct FollowerState {
     /// The time of that fetch. A stream keeps both until the follower has reached that offset,
     /// because under load each of its reports is several requests behind the log end.
     leader_end_seen_at: Instant,
+    /// The last time at which a stream reached that offset. Its lag counts from then, because
+    /// `found_caught_up_at` would make it up to twice the real one.
+    reached_at: Option<Instant>,
+    /// Whether it has removed the partition from its session since its last fetch.
+    has_withdrawn: bool,
 }
 
 impl FollowerState {
@@ -246,19 +268,24 @@ impl InSync {
         self.has_min_isr() && !self.is_elr_overdue
     }
 
-    /// Whether an ISR shrink is pending. The high watermark is stuck until the controller removes
-    /// the silent or lagging follower.
-    pub(super) fn waits_to_shrink(&self) -> bool {
-        let isr = &self.assignment.isr;
-        self.leader
-            .proposed
-            .as_ref()
-            .is_some_and(|proposed| isr.iter().any(|id| !proposed.contains(id)))
+    /// Whether the high watermark is stuck until the controller removes a silent or lagging
+    /// follower.
+    pub(super) fn waits_for_controller(&self, now: Instant) -> bool {
+        let proposed = self.leader.proposed.as_ref();
+        self.assignment.isr.iter().any(|id| {
+            proposed.is_some_and(|proposed| !proposed.contains(id))
+                || self.silence_of(*id, now) >= FOLLOWER_STALL
+        })
+    }
+
+    /// Returns `min.insync.replicas`, capped at the number of replicas.
+    fn min_isr(&self) -> usize {
+        let cap = self.assignment.replicas.len() - self.assignment.uncounted;
+        self.min_isr.min(cap)
     }
 
     fn has_min_isr(&self) -> bool {
-        let cap = self.assignment.replicas.len() - self.assignment.uncounted;
-        self.assignment.isr.len() >= self.min_isr.min(cap)
+        self.assignment.isr.len() >= self.min_isr()
     }
 
     /// Applies a new assignment from the metadata. Follower state from an earlier leader epoch is
@@ -367,6 +394,8 @@ impl InSync {
                 found_caught_up_at: behind_since.unwrap_or(now),
                 leader_end_at_fetch: log_end,
                 leader_end_seen_at: now,
+                reached_at: None,
+                has_withdrawn: false,
             };
             self.leader.followers.insert(id, first);
             return;
@@ -390,10 +419,23 @@ impl InSync {
             };
             known.found_caught_up_at = known.found_caught_up_at.max(seen_at);
         }
+        if is_stream && has_reached {
+            known.reached_at = Some(now);
+        }
+        // A request from before the withdrawal may be read again after it.
+        known.has_withdrawn &= now <= before.fetched_at;
         known.visited = before.next(now);
         if has_reached || end >= log_end || !is_stream {
             known.leader_end_at_fetch = log_end;
             known.leader_end_seen_at = now;
+        }
+    }
+
+    /// Records that a follower has removed the partition from its fetch session.
+    pub(super) fn note_withdrawal(&mut self, follower: BrokerId) {
+        let leader = self.leader.allocated();
+        if let Some(known) = leader.and_then(|leader| leader.followers.get_mut(&follower)) {
+            known.has_withdrawn = true;
         }
     }
 
@@ -480,19 +522,22 @@ impl InSync {
     }
 
     /// Returns an ISR change that shrinks the ISR by lagging followers and expands it by those that
-    /// have caught up. Returns `None` if no change is needed or one is already in flight.
+    /// have caught up. Returns `None` if no change is needed or one is already in flight. `own` is
+    /// the leader's own position.
     pub(super) fn maybe_shrink_or_expand_isr(
         &mut self,
         key: (TopicId, i32),
         high_watermark: Offset,
         began: Offset,
-        registrations: &BTreeMap<BrokerId, BrokerEpoch>,
-        lag_limits: LagLimits,
-        now: Instant,
+        own: Offset,
+        check: &IsrCheck,
     ) -> Option<IsrChange> {
+        let IsrCheck {
+            now, registrations, ..
+        } = check;
         if self.assignment.is_led_here() && !self.assignment.elr.is_empty() && self.has_min_isr() {
-            let since = *self.leader.clearing_elr_since.get_or_insert(now);
-            self.is_elr_overdue = now >= since + lag_limits.silent;
+            let since = *self.leader.clearing_elr_since.get_or_insert(*now);
+            self.is_elr_overdue = *now >= since + RESPONSE_WAIT;
         }
         if self.leader.proposed.is_some() || !self.assignment.is_led_here() || !self.is_replicated()
         {
@@ -515,15 +560,17 @@ impl InSync {
             // require a recent fetch.
             let is_fetching = |known: &FollowerState| {
                 Some(&known.epoch) == registrations.get(id)
-                    && now.saturating_duration_since(known.times().fetched_at) < lag_limits.silent
+                    && self.silence_of(*id, *now) < check.lag_max
+                    && !self.is_stalled(*id, check)
             };
             self.can_expand_isr(*id, high_watermark, began)
                 && self.leader.followers.get(id).is_some_and(is_fetching)
         };
         let replicas = self.assignment.replicas.iter().copied();
-        let isr: Vec<BrokerId> = replicas
-            .filter(|id| (is_in(id) && self.is_in_sync(*id, lag_limits, now)) || joins(id))
+        let mut isr: Vec<BrokerId> = replicas
+            .filter(|id| (is_in(id) && !self.is_lagging(*id, check)) || joins(id))
             .collect();
+        self.remove_stalled(&mut isr, high_watermark, own, check);
         debug_assert!(
             isr.contains(me),
             "a leader must not propose to remove itself from the ISR"
@@ -548,17 +595,53 @@ impl InSync {
         Some(change)
     }
 
-    fn is_in_sync(&self, id: BrokerId, lag_limits: LagLimits, now: Instant) -> bool {
-        let since = |at: Instant| now.saturating_duration_since(at);
-        match self.leader.followers.get(&id) {
-            _ if id == self.assignment.me => true,
+    /// Returns the time since a replica's last fetch, or since the start of the leader epoch.
+    fn silence_of(&self, id: BrokerId, now: Instant) -> Duration {
+        let known = self.leader.followers.get(&id);
+        let since = known
+            .map(|known| known.times().fetched_at)
+            .or(self.led_since);
+        let since = since.filter(|_| id != self.assignment.me);
+        since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since))
+    }
+
+    fn is_lagging(&self, id: BrokerId, check: &IsrCheck) -> bool {
+        let lag = match self.leader.followers.get(&id) {
             Some(known) => {
-                since(known.times().fetched_at) < lag_limits.silent
-                    && since(known.caught_up_at()) < lag_limits.behind
+                let since = known.caught_up_at();
+                let since = known.reached_at.map_or(since, |reached| reached.max(since));
+                check.now.saturating_duration_since(since)
             }
-            None => self
-                .led_since
-                .is_none_or(|began| since(began) < lag_limits.silent),
+            None => self.silence_of(id, check.now),
+        };
+        check.may_shrink && lag >= check.lag_max
+    }
+
+    fn is_stalled(&self, id: BrokerId, check: &IsrCheck) -> bool {
+        let silence = self.silence_of(id, check.now);
+        let has_stopped = match self.leader.followers.get(&id) {
+            Some(known) => known.has_withdrawn,
+            None => silence >= RESPONSE_WAIT,
+        };
+        silence >= FOLLOWER_STALL && (has_stopped || check.unresponsive.contains(&id))
+    }
+
+    /// Removes the stalled followers that hold up the high watermark, if it then advances.
+    fn remove_stalled(
+        &self,
+        isr: &mut Vec<BrokerId>,
+        high_watermark: Offset,
+        own: Offset,
+        check: &IsrCheck,
+    ) {
+        let end_of = |id: BrokerId| match self.end_of(id) {
+            _ if id == self.assignment.me => own,
+            end => end.unwrap_or(Offset::ZERO),
+        };
+        let others = isr.iter().filter(|id| !self.is_stalled(**id, check));
+        let reachable = others.clone().map(|id| end_of(*id)).min().unwrap_or(own);
+        if check.may_shrink && others.count() >= self.min_isr() && reachable > high_watermark {
+            isr.retain(|id| end_of(*id) >= reachable);
         }
     }
 

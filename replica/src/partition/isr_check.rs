@@ -112,6 +112,15 @@ impl Partition {
         attached.unwrap_or(false)
     }
 
+    /// Records that a follower has removed this partition from its fetch session, as it does while
+    /// its disk is stalled or full. If that fails, the follower merely stays in the ISR longer.
+    pub fn note_withdrawal(&self, follower: BrokerId) {
+        let _ = self.with_lock_timeout(|inner, _| {
+            inner.state.insync.note_withdrawal(follower);
+            Ok(())
+        });
+    }
+
     /// Undoes [`Partition::attach_clock`]. If this fails, the session must stop the clock.
     pub fn detach_clock(
         &self,

@@ -308,25 +308,30 @@ impl Partition {
         })
     }
 
-    /// Without a valid lease, rejects writes that the leader would acknowledge alone, and writes
-    /// that depend on the controller shrinking the ISR.
+    /// Returns whether all in-sync replicas must have a write before it is acknowledged, which is
+    /// also true of `acks=1` in the lease's grace period. After that period, it rejects writes that
+    /// the leader would acknowledge alone, and writes that wait for a silent follower.
     fn check_lease(
         &self,
         inner: &mut Inner,
         by_all: bool,
         now: Instant,
-    ) -> Result<(), PartitionError> {
+    ) -> Result<bool, PartitionError> {
         self.check_followers_fetch(inner)?;
-        let has_lapsed = || !self.context.lease.holds(now);
-        let insync = &inner.state.insync;
-        if !by_all && insync.is_replicated() && has_lapsed() {
+        let lease = &self.context.lease;
+        let insync = &mut inner.state.insync;
+        if !insync.is_replicated() || lease.holds(now) {
+            insync.has_acknowledged_alone |= !by_all;
+            return Ok(by_all);
+        }
+        let is_in_grace = lease.is_in_grace(now);
+        if !(by_all || (is_in_grace && insync.is_enough())) {
             return Err(PartitionError::NotLeader);
         }
-        if insync.waits_to_shrink() && has_lapsed() {
+        if !is_in_grace && insync.waits_for_controller(now) {
             return Err(PartitionError::InMinority);
         }
-        inner.state.insync.has_acknowledged_alone |= !by_all;
-        Ok(())
+        Ok(true)
     }
 
     /// Checks and appends a batch. Returns whether all in-sync replicas must have it before the
@@ -341,7 +346,7 @@ impl Partition {
         wait: Option<&LazyWait<'_>>,
     ) -> Result<(bool, ottla_storage::log::Appended), PartitionError> {
         let by_all = inner.may_append(at.origin, &batch, wait)?;
-        self.check_lease(inner, by_all, now)?;
+        let by_all = self.check_lease(inner, by_all, now)?;
         self.check_first_batch(inner, at.origin, batch.header())?;
         let appended = inner.log_mut()?.append(batch, at);
         let done = appended.map_err(|error| self.not_written(inner, error, effects))?;

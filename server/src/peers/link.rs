@@ -21,7 +21,7 @@ use super::{ControllerAddress, Network};
 use ottla_broker::cluster::controller_driver::ControllerEvent;
 use ottla_broker::cluster::peers::heartbeats::SILENCE_MAX;
 use ottla_broker::cluster::peers::{
-    Frame, FrameError, Greeting, PeerMessage, Rejection, heartbeats, next_frame,
+    Frame, FrameError, Greeting, PeerMessage, Rejection, next_frame,
 };
 
 /// The pause before reconnecting after a rejection. A connection that lasts less than this may have
@@ -314,7 +314,7 @@ async fn write(
     mut writer: WriteHalf<Stream>,
     mut queue: mpsc::Receiver<Bytes>,
 ) -> io::Result<()> {
-    let mut greet = interval(heartbeats::interval(network.session));
+    let mut greet = interval(network.session.heartbeat_interval());
     let mut greet_now = network.greet_now.subscribe();
     greet.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // Even a peer that is rejected at once gets a `Greeting`, which may show it that it has formed

@@ -25,7 +25,7 @@ use ottla_broker::broker::Broker;
 use ottla_broker::cluster::controller_driver::{ClusterPeers, ControllerEvent, ControllerQueue};
 use ottla_broker::cluster::controller_handle::ControllerHandle as _;
 use ottla_broker::cluster::peers::formation::{Formation, Founding};
-use ottla_broker::cluster::peers::{Greeting, MembershipState};
+use ottla_broker::cluster::peers::{Greeting, MembershipState, SessionTimeout};
 use ottla_replica::task::Notifier;
 
 /// The polling interval while startup is waiting for other nodes.
@@ -43,7 +43,6 @@ pub(super) struct QuorumDiscovery {
     founding: Founding,
     /// The time at which the controller listener was opened, if this node has one.
     listening_since: Option<Instant>,
-    session: Duration,
     clock: Arc<dyn Clock>,
     network: Arc<Network>,
     formation: Option<Formation>,
@@ -86,7 +85,6 @@ impl QuorumDiscovery {
             config: Arc::clone(config),
             founding: Founding::of(config, None),
             listening_since,
-            session: Duration::from_millis(config.replication.session_timeout_ms),
             clock: Arc::clone(clock),
             network,
             formation: None,
@@ -147,7 +145,7 @@ impl QuorumDiscovery {
             cluster_peers: ClusterPeers {
                 peers: Arc::clone(&self.network) as _,
                 voters,
-                session: self.session,
+                session: SessionTimeout::of(&self.config),
                 incarnation: self.network.incarnation,
                 joins: matches!(self.formation, Some(Formation::Join(_))),
             },

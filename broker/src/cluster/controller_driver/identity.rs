@@ -87,7 +87,9 @@ impl ControllerDriver {
         let since = leader_since.max(self.awake_since.unwrap_or(now));
         let image = self.controller.image();
         let known = image.brokers.get(request.broker_id);
-        known.is_some_and(|known| !self.processes.may_replace(known, request, since, now))
+        let session = self.event_queue.heartbeats.session_timeout();
+        let processes = &self.processes;
+        known.is_some_and(|known| !processes.may_replace(known, request, session, since, now))
     }
 
     /// Fails if the metadata has a newer registration of this broker than that of this process.

@@ -62,6 +62,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
+    use crate::cluster::peers::SessionTimeout;
     use crate::handlers::testing::TestBroker;
 
     #[test]
@@ -90,7 +91,7 @@ mod tests {
         };
         let [leader, broker] = [me, new].map(|id| {
             let disks = DiskHealth::new(testing::log_dirs(&testing::disks(1)));
-            Heartbeats::new(id, Uuid::nil(), WAIT_MAX, disks, start)
+            Heartbeats::new(id, Uuid::nil(), SessionTimeout::default(), disks, start)
         });
         let one = Reassignment {
             topic_id: test.image().topics.by_name("t").unwrap().id,

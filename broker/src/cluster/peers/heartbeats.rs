@@ -11,12 +11,16 @@
 //!
 //! The exception is a broker whose process has exited, which is fenced at once. The evidence is a
 //! working connection that closes, followed by a refused connection.
+//!
+//! Long before that, the voters list a silent node as *unresponsive*. This fences nobody. It lets a
+//! partition leader tell a follower that has stopped from one whose link is only busy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_controller::decide::{DiskProblem, DiskProblems};
+use ottla_controller::version::Level;
 use ottla_protocol::types::BrokerId;
 use ottla_replica::disk_health::DiskHealth;
 use ottla_replica::lease::Lease;
@@ -24,16 +28,14 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// A controller that has been waiting for its disk this long is considered stalled.
-const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+use super::SessionTimeout;
+
+/// A node is unresponsive if it has sent no heartbeat for this long.
+const UNRESPONSIVE_AFTER: Duration = Duration::from_millis(1_500);
+/// A gap this long between a node's own heartbeats means that it was paused or had no connection.
+const OWN_GAP: Duration = Duration::from_secs(1);
 /// A node closes a connection on which the peer has sent nothing for this long.
 pub const SILENCE_MAX: Duration = Duration::from_secs(3);
-
-/// Returns the heartbeat interval for a session timeout. An acknowledgement may wait for the peer's
-/// next heartbeat, so a lease renewal takes at most two intervals.
-pub fn interval(session: Duration) -> Duration {
-    (session / 6).clamp(Duration::from_millis(10), Duration::from_millis(250))
-}
 
 /// A heartbeat from one node to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +52,9 @@ pub struct Heartbeat {
     /// Nodes known to the sender from which it has received no heartbeat within the session
     /// timeout.
     misses: Vec<BrokerId>,
+    /// Nodes that have recently sent the sender no heartbeat, or can write to none of their disks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    unresponsive: Vec<BrokerId>,
     /// The sender's disk write problems. Nodes at level 0 ignore this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "trouble")]
@@ -83,13 +88,18 @@ struct State {
     lease_end: Instant,
     /// The last time at which the controller had no pending disk writes.
     progress_at: Instant,
+    /// The finalised level, on which the default session timeout depends.
+    level: Level,
+    /// The time of this node's last heartbeat, and since when it has sent them without a gap.
+    sent_at: Instant,
+    sending_since: Instant,
 }
 
 /// This node's heartbeat and lease state; see the module documentation.
 pub struct Heartbeats {
     me: BrokerId,
     incarnation: Uuid,
-    session: Duration,
+    session: SessionTimeout,
     began: Instant,
     lease: Arc<Lease>,
     pub(crate) disks: DiskHealth,
@@ -100,7 +110,7 @@ impl Heartbeats {
     pub(crate) fn new(
         me: BrokerId,
         incarnation: Uuid,
-        session: Duration,
+        session: SessionTimeout,
         disks: DiskHealth,
         now: Instant,
     ) -> Self {
@@ -118,12 +128,30 @@ impl Heartbeats {
                 peers: BTreeMap::new(),
                 lease_end: now,
                 progress_at: now,
+                level: Level::BASE,
+                sent_at: now,
+                sending_since: now,
             }),
         }
     }
 
     pub(crate) fn lease(&self) -> &Arc<Lease> {
         &self.lease
+    }
+
+    /// Records the finalised level.
+    pub(crate) fn note_level(&self, level: Level) {
+        self.state.lock().level = level;
+        self.lease.set_grace(self.session.after_lease(level));
+    }
+
+    /// Returns the time without heartbeats after which a broker is fenced.
+    pub(crate) fn session_timeout(&self) -> Duration {
+        self.session.at(self.state.lock().level)
+    }
+
+    fn disk_stall_timeout(&self) -> Duration {
+        self.session.disk_stall(self.state.lock().level)
     }
 
     /// Records that the controller has completed all its disk writes.
@@ -134,7 +162,8 @@ impl Heartbeats {
     /// Whether this node is unable to write its metadata log.
     pub(crate) fn is_stalled(&self, now: Instant) -> bool {
         let progress_at = self.state.lock().progress_at;
-        now > progress_at + STALL_TIMEOUT || self.disks.is_metadata_stalled(now)
+        let timeout = self.disk_stall_timeout();
+        now > progress_at + timeout || self.disks.is_metadata_stalled(timeout, now)
     }
 
     /// Returns this node's disk problems. A stalled node first suspends its lease and then reports
@@ -149,7 +178,7 @@ impl Heartbeats {
                 ..DiskProblem::default()
             }
         } else {
-            self.disks.disk_problem(now)
+            self.disks.disk_problem(self.disk_stall_timeout(), now)
         };
         Some(disk_problem).filter(|disk_problem| *disk_problem != DiskProblem::default())
     }
@@ -161,7 +190,7 @@ impl Heartbeats {
             .map(|disk_problem| (self.me, disk_problem));
         let state = self.state.lock();
         let peers = state.peers.iter();
-        let heard = peers.filter(|(_, peer)| !self.has_timed_out(peer.heard_at, now));
+        let heard = peers.filter(|(_, peer)| !self.has_timed_out(&state, peer.heard_at, now));
         let others =
             heard.filter_map(|(id, peer)| Some((*id, peer.heartbeat.disk_problem.clone()?)));
         DiskProblems(others.chain(own).collect())
@@ -169,8 +198,29 @@ impl Heartbeats {
 
     /// Whether a heartbeat from `node` was received within the session timeout.
     pub(crate) fn has_session(&self, node: BrokerId, now: Instant) -> bool {
-        self.heard_at(node)
-            .is_some_and(|at| !self.has_timed_out(at, now))
+        let state = self.state.lock();
+        let peer = state.peers.get(&node);
+        peer.is_some_and(|peer| !self.has_timed_out(&state, peer.heard_at, now))
+    }
+
+    /// Returns the nodes that a majority of the voters currently lists as unresponsive. A node that
+    /// is cut off or was paused has no current lists, and so blames nobody.
+    pub(crate) fn unresponsive(&self, now: Instant) -> BTreeSet<BrokerId> {
+        let state = self.state.lock();
+        let voters = &state.quorum_view.voters;
+        let mut listed = Vec::new();
+        for voter in voters {
+            if *voter == self.me {
+                listed.extend(state.unresponsive(now));
+            } else if let Some(peer) = state.peers.get(voter)
+                && now < peer.heard_at + UNRESPONSIVE_AFTER
+            {
+                listed.extend(&peer.heartbeat.unresponsive);
+            }
+        }
+        let mut nodes = BTreeSet::from_iter(listed.iter().copied());
+        nodes.retain(|node| listed.iter().filter(|one| *one == node).count() > voters.len() / 2);
+        nodes
     }
 
     /// Whether `node` was running after `time`: it has acknowledged a heartbeat sent since then.
@@ -188,10 +238,14 @@ impl Heartbeats {
     /// yet.
     pub fn heartbeat(&self, to: Option<BrokerId>, now: Instant) -> Heartbeat {
         let disk_problem = self.own_disk_problem(now);
-        let state = self.state.lock();
+        let mut state = self.state.lock();
+        if now > state.sent_at + OWN_GAP {
+            state.sending_since = now;
+        }
+        state.sent_at = state.sent_at.max(now);
         let peer = to.and_then(|to| state.peers.get(&to));
         let peers = state.peers.iter();
-        let missed = peers.filter(|(_, peer)| self.has_timed_out(peer.heard_at, now));
+        let missed = peers.filter(|(_, peer)| self.has_timed_out(&state, peer.heard_at, now));
         Heartbeat {
             sent_ms: now.saturating_duration_since(self.began).as_millis() as u64,
             term: state.quorum_view.term,
@@ -199,6 +253,7 @@ impl Heartbeats {
             echo: peer.map(|peer| (peer.incarnation, peer.heartbeat.sent_ms)),
             grants: to.is_some_and(|to| state.grants(to)),
             misses: missed.map(|(node, _)| *node).collect(),
+            unresponsive: state.unresponsive(now),
             // The first message on a connection must be small.
             disk_problem: disk_problem.filter(|_| to.is_some()),
         }
@@ -272,8 +327,8 @@ impl Heartbeats {
                 || heartbeat.is_some_and(|heartbeat| heartbeat.misses.contains(&broker))
         };
         let voters = &state.quorum_view.voters;
-        let is_silent = self.has_timed_out(heard_at, now)
-            && (self.has_timed_out(state.leadership_since, now)
+        let is_silent = self.has_timed_out(&state, heard_at, now)
+            && (self.has_timed_out(&state, state.leadership_since, now)
                 || voters.iter().filter(misses).count() > voters.len() / 2);
         // A firewall refuses connections too, but it first silences the existing ones.
         let was_working = now < self.last_exchange(&state, broker) + SILENCE_MAX;
@@ -302,8 +357,8 @@ impl Heartbeats {
     }
 
     /// Whether the session timeout has elapsed since `began`.
-    fn has_timed_out(&self, began: Instant, now: Instant) -> bool {
-        now.saturating_duration_since(began) > self.session
+    fn has_timed_out(&self, state: &State, began: Instant, now: Instant) -> bool {
+        now.saturating_duration_since(began) > self.session.at(state.level)
     }
 
     fn renew(&self, state: &mut State, now: Instant) {
@@ -312,8 +367,7 @@ impl Heartbeats {
             return;
         }
         if let Some(sent) = self.confirmed(state, now) {
-            // The last eighth of the session timeout is a margin for clock drift.
-            state.lease_end = state.lease_end.max(sent + self.session - self.session / 8);
+            state.lease_end = state.lease_end.max(sent + self.session.lease());
         }
         self.lease.lasts_until(Some(state.lease_end));
     }
@@ -342,6 +396,19 @@ impl Heartbeats {
 }
 
 impl State {
+    /// Returns this node's own list of unresponsive nodes. Silence counts only while this node has
+    /// been running.
+    fn unresponsive(&self, now: Instant) -> Vec<BrokerId> {
+        let is_running = now <= self.sent_at + OWN_GAP;
+        let peers = self.peers.iter().filter(|(_, peer)| {
+            let silent_since = peer.heard_at.max(self.sending_since);
+            let disk_problem = peer.heartbeat.disk_problem.as_ref();
+            (is_running && now >= silent_since + UNRESPONSIVE_AFTER)
+                || disk_problem.is_some_and(|disk_problem| disk_problem.all)
+        });
+        peers.map(|(node, _)| *node).collect()
+    }
+
     fn grants(&self, broker: BrokerId) -> bool {
         let fenced = self.quorum_view.fenced.as_ref();
         fenced.is_some_and(|fenced| !fenced.contains(&broker))

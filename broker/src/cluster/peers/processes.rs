@@ -40,17 +40,12 @@ struct Process {
 }
 
 /// The process that this node has last heard for each node id.
+#[derive(Default)]
 pub(crate) struct Processes {
-    session: Duration,
     heard: BTreeMap<BrokerId, Process>,
 }
 
 impl Processes {
-    pub(crate) fn new(session: Duration) -> Processes {
-        let heard = BTreeMap::new();
-        Processes { session, heard }
-    }
-
     pub(crate) fn heard(&mut self, greeting: &Greeting, now: Instant) {
         let before = self.heard.get(&greeting.node);
         let predecessor_heard_at = before.and_then(|before| {
@@ -75,13 +70,14 @@ impl Processes {
         &self,
         known: &BrokerImage,
         request: &RegisterBroker,
+        session: Duration,
         watching_since: Instant,
         now: Instant,
     ) -> bool {
         if known.incarnation_id == request.incarnation_id {
             return true;
         }
-        let has_expired = |at: Instant| now.saturating_duration_since(at) > self.session;
+        let has_expired = |at: Instant| now.saturating_duration_since(at) > session;
         let process = self.heard.get(&known.id);
         let registered = process.filter(|one| one.broker_epoch == Some(known.epoch));
         if registered.is_some_and(|one| !has_expired(one.heard_at)) {
@@ -149,11 +145,12 @@ mod tests {
         };
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
+        let session = Duration::from_secs(9);
         let admitted = |processes: &Processes, known: &BrokerImage, seconds| {
             [&restart, &clone, &other_disk]
-                .map(|request| processes.may_replace(known, request, start, at(seconds)))
+                .map(|request| processes.may_replace(known, request, session, start, at(seconds)))
         };
-        let mut processes = Processes::new(Duration::from_secs(9));
+        let mut processes = Processes::default();
         // A new leader gives the registered process a session to connect.
         assert_eq!(admitted(&processes, &known, 1), [true, false, false]);
         assert_eq!(admitted(&processes, &known, 10), [true; 3]);

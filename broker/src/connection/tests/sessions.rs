@@ -14,9 +14,10 @@ use super::*;
 
 mod events;
 mod implicit;
+mod leases;
 
 const VERSION: i16 = 17;
-/// The time between two requests. Five such steps make a follower silent.
+/// The time between two requests. Five such steps make a follower silent, and fifteen lag.
 const STEP_MS: u64 = 400;
 
 /// What a response says about a partition: its index, error code and high watermark, and whether it
@@ -147,7 +148,8 @@ impl Fetching {
         let world = &self.wire.world;
         let isr_changes = &world.broker.replicas.isr_changes;
         assert!(isr_changes.doubted().is_empty());
-        let changes = isr_changes.take(true, self.wire.now).into_iter();
+        let check = isr_changes.check_at(self.wire.now);
+        let changes = isr_changes.take(true, &check).into_iter();
         let partitions = Vec::from_iter(changes.map(|(_, change)| change));
         let proposed = Vec::from_iter(partitions.iter().map(|it| (it.partition, it.isr.len())));
         if !partitions.is_empty() {
@@ -237,7 +239,7 @@ fn a_follower_is_told_of_a_high_watermark_that_its_own_fetch_has_moved() {
 fn a_silent_follower_leaves_the_isr_of_idle_partitions_and_returns() {
     let mut client = follower(2);
     client.stay_idle();
-    client.wire.sleep(1_999);
+    client.wire.sleep(5_999);
     assert!(client.check_isr().is_empty());
     client.wire.sleep(1);
     assert_eq!(client.check_isr(), [(0, 1), (1, 1)]);
@@ -245,7 +247,7 @@ fn a_silent_follower_leaves_the_isr_of_idle_partitions_and_returns() {
     assert_eq!(client.visits(|client| drop(client.check_isr())), 0);
     assert_eq!(client.keep_fetching(3), [(0, 2), (1, 2)]);
     assert_eq!(client.visits(Fetching::stay_idle), 0);
-    client.wire.sleep(2_000);
+    client.wire.sleep(6_000);
     assert_eq!(client.check_isr(), [(0, 1), (1, 1)]);
 }
 
@@ -254,12 +256,12 @@ fn a_follower_leaves_the_isr_of_a_partition_that_its_new_session_lacks() {
     let mut client = follower(2);
     client.session_epoch = 0;
     client.fetch(&[(0, 0)]);
-    assert!(client.keep_fetching(4).is_empty());
+    assert!(client.keep_fetching(14).is_empty());
     assert_eq!(client.keep_fetching(1), [(1, 1)]);
 }
 
 #[test]
-fn the_request_that_forgets_a_partition_does_not_count_for_it() {
+fn a_follower_that_forgets_a_partition_leaves_its_isr_two_seconds_after_the_last_fetch() {
     let mut client = follower(2);
     client.wire.sleep(STEP_MS);
     let forgotten = ForgottenTopic::default()
@@ -269,6 +271,7 @@ fn the_request_that_forgets_a_partition_does_not_count_for_it() {
         .request(&[])
         .with_forgotten_topics_data(vec![forgotten]);
     client.call(&request);
+    client.append(1);
     assert!(client.keep_fetching(3).is_empty());
     assert_eq!(client.keep_fetching(1), [(1, 1)]);
 }

@@ -4,6 +4,10 @@
 //! failing, because the client would only retry, and later than necessary. A command is answered
 //! when its records are committed. EndTxn also waits for its markers, so that a consumer that reads
 //! after the commit finds the records.
+//!
+//! A command that writes nothing is answered from memory, which is outdated on a coordinator that
+//! was replaced without knowing it. Most errors are fatal for a producer, so they also wait until
+//! the followers have confirmed this coordinator.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -21,6 +25,8 @@ use crate::request::reply::{Parked, Reply};
 
 /// How long a command waits for pending markers.
 const MARKER_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often an error checks whether the followers have fetched since its request arrived.
+const CONFIRMATION_POLL: Duration = Duration::from_millis(20);
 
 /// The point at which a command is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +58,7 @@ impl TransactionRuntime {
             command,
             stage: Stage::NotRun,
             waiter: Arc::clone(waiter),
+            arrived_at: now,
             give_up_at: now + MARKER_TIMEOUT,
             poll_at: None,
         };
@@ -77,6 +84,7 @@ struct Command<T, F> {
     command: F,
     stage: Stage<T>,
     waiter: Arc<Waiter>,
+    arrived_at: Instant,
     give_up_at: Instant,
     /// When to check the commit again, in case the partition does not fire the waiter.
     poll_at: Option<Instant>,
@@ -116,6 +124,20 @@ where
             Some(result) => Stage::Written(shard, written.end, result),
             None => Stage::NotRun,
         })
+    }
+
+    /// Whether an error must wait, because another broker may have become the coordinator before
+    /// the request arrived. A lease does not rule that out after a voluntary change of leader.
+    fn awaits_confirmation(
+        &self,
+        shard: &TransactionShard,
+        result: &Result<T, ErrorCode>,
+        now: Instant,
+    ) -> bool {
+        let is_retried = matches!(result, Ok(_) | Err(ErrorCode::CONCURRENT_TRANSACTIONS));
+        !is_retried
+            && now < self.give_up_at
+            && !shard.partition.is_followed_since(self.arrived_at, now)
     }
 
     /// Writes the markers that can be written now, and returns whether to wait for others.
@@ -168,6 +190,14 @@ where
                 Stage::Written(shard, end, result) => {
                     let waiter = || Arc::clone(&self.waiter);
                     match poll_commit(&shard.partition, shard.commit_condition(end), waiter) {
+                        Ok(true) if shard.partition.may_be_stale_leader(now) => {
+                            return Some(Err(ErrorCode::NOT_COORDINATOR));
+                        }
+                        Ok(true) if self.awaits_confirmation(&shard, &result, now) => {
+                            self.poll_at = Some(now + CONFIRMATION_POLL);
+                            self.stage = Stage::Written(shard, end, result);
+                            return None;
+                        }
                         Ok(true) if result.is_ok() && self.until == Until::MarkersWritten => {
                             self.stage = Stage::WritingMarkers(shard, result);
                         }

@@ -194,6 +194,11 @@ impl Session {
             return;
         };
         self.detach_clock(slot);
+        if let Some(follower) = self.reader.follower()
+            && let Some(partition) = self.entry(slot).and_then(|it| it.target.hosted.as_ref())
+        {
+            partition.note_withdrawal(follower.id);
+        }
         self.unwatch(slot);
         self.entries[slot as usize] = None;
         self.free_slots.push(slot);

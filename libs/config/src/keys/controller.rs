@@ -22,8 +22,8 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "broker.session.timeout.ms",
         "9000",
-        "Time without heartbeats after which the controller fences a broker. If the key is not \
-         set, Ottla uses 1500.",
+        "Time without heartbeats after which the controller fences a broker. The default is 1500 \
+         until feature level 3 is finalised.",
     )
     .at_least(1)
     .combined(),

@@ -1,6 +1,6 @@
 //! Tests of the high watermark and of ISR shrinking and expansion, on the leader of three replicas.
 
-use super::super::Follower;
+use super::super::{Follower, Progress};
 use super::*;
 
 fn ids(ids: &[i32]) -> Vec<BrokerId> {
@@ -29,12 +29,9 @@ struct World {
     now: Instant,
     end: i64,
     high_watermark: Position,
+    unresponsive: Vec<i32>,
+    may_shrink: bool,
 }
-
-const TIMEOUT: LagLimits = LagLimits {
-    silent: Duration::from_secs(2),
-    behind: Duration::from_secs(30),
-};
 
 impl World {
     fn new(isr: &[i32]) -> World {
@@ -45,6 +42,8 @@ impl World {
             insync,
             now,
             end: 0,
+            unresponsive: Vec::new(),
+            may_shrink: true,
             high_watermark: Position {
                 offset: Offset(0),
                 bytes: 0,
@@ -67,11 +66,15 @@ impl World {
     }
 
     fn fetch(&mut self, id: i32, from: i64) {
+        self.note(id, from, Progress::FetchOffset);
+    }
+
+    fn note(&mut self, id: i32, from: i64, progress: Progress) {
         let follower = Follower {
             id: BrokerId(id),
             epoch: BrokerEpoch(i64::from(id)),
             asked_at: self.now,
-            progress: crate::partition::Progress::FetchOffset,
+            progress,
         };
         self.insync
             .update_follower_state(&follower, Offset(from), Offset(self.end));
@@ -86,14 +89,19 @@ impl World {
 
     fn propose(&mut self) -> Option<Vec<i32>> {
         let registered = (1..=3).map(|id| (BrokerId(id), BrokerEpoch(i64::from(id))));
-        let registered = registered.collect();
+        let check = IsrCheck {
+            now: self.now,
+            registrations: registered.collect(),
+            lag_max: Duration::from_secs(30),
+            unresponsive: ids(&self.unresponsive).into_iter().collect(),
+            may_shrink: self.may_shrink,
+        };
         let change = self.insync.maybe_shrink_or_expand_isr(
             (TopicId::ZERO, 0),
             self.high_watermark.offset,
             Offset(0),
-            &registered,
-            TIMEOUT,
-            self.now,
+            Offset(self.end),
+            &check,
         )?;
         Some(change.isr.iter().map(|(id, _)| id.0).collect())
     }
@@ -143,6 +151,7 @@ fn a_follower_that_is_silent_leaves_and_counts_until_the_controller_says_so() {
         world.fetch(2, end);
     }
     assert_eq!(world.high_watermark(), (0, 0));
+    world.unresponsive = vec![3];
     assert_eq!(world.propose(), Some(vec![1, 2]));
     assert_eq!(world.propose(), None, "one at a time");
     assert_eq!(world.high_watermark(), (0, 0), "it may be refused");
@@ -154,8 +163,11 @@ fn a_follower_that_is_silent_leaves_and_counts_until_the_controller_says_so() {
 fn a_silent_follower_that_has_everything_stays_out_until_it_fetches() {
     let mut world = World::new(&[1, 2, 3]);
     world.fetch(3, 0);
-    world.pass(2_500);
+    world.pass(29_999);
     world.fetch(2, 0);
+    world.unresponsive = vec![3];
+    assert_eq!(world.propose(), None, "no write waits for it");
+    world.pass(1);
     assert_eq!(world.propose(), Some(vec![1, 2]));
     world.insync.assign(assignment(1, &[1, 2]), world.now);
     assert_eq!(world.propose(), None);
@@ -265,7 +277,7 @@ fn fetches_that_waited_for_a_frozen_leader_do_not_confirm_it() {
             id: BrokerId(2),
             epoch: BrokerEpoch(1),
             asked_at: world.now,
-            progress: crate::partition::Progress::FetchOffset,
+            progress: Progress::FetchOffset,
         };
         world
             .insync
@@ -305,10 +317,81 @@ fn writes_wait_for_an_eligible_replica_until_the_leader_has_confirmed_its_remova
     assert_eq!(world.propose(), Some(vec![1, 2]));
     assert!(world.insync.is_enough());
     // Without an answer from the controller, writes are refused instead of timing out.
-    world.pass(2_000);
+    world.pass(9_000);
     assert_eq!(world.propose(), None);
     assert!(!world.insync.is_enough());
     world.insync.assign(assignment(2, &[1, 2]), world.now);
     assert!(world.insync.is_enough());
     assert_eq!(world.high_watermark(), (1, 10));
+}
+
+/// Returns a leader with `min.insync.replicas=2` and one record that no follower has. Its followers
+/// have been silent for `ms`.
+fn with_silent_followers(ms: u64) -> World {
+    let mut world = World::new(&[1, 2, 3]);
+    world.insync.set_min_isr(2);
+    world.fetch(2, 0);
+    world.fetch(3, 0);
+    world.append();
+    world.pass(ms);
+    world
+}
+
+#[test]
+fn a_gap_in_the_fetches_of_a_responsive_follower_does_not_remove_it() {
+    let mut world = with_silent_followers(29_999);
+    world.fetch(2, 1);
+    assert_eq!(world.propose(), None);
+    world.pass(1);
+    assert_eq!(world.propose(), Some(vec![1, 2]));
+}
+
+#[test]
+fn a_stalled_follower_leaves_early_only_if_the_others_can_commit() {
+    let mut world = with_silent_followers(4_000);
+    world.insync.note_withdrawal(BrokerId(3));
+    assert_eq!(world.propose(), None, "follower 2 lacks the record too");
+    world.insync.note_withdrawal(BrokerId(2));
+    assert_eq!(world.propose(), None, "min.insync.replicas needs one");
+    world.fetch(2, 1);
+    assert_eq!(world.propose(), Some(vec![1, 2]));
+    world.insync.assign(assignment(1, &[1, 2]), world.now);
+    assert_eq!(world.high_watermark(), (1, 10));
+    world.append();
+    world.insync.note_withdrawal(BrokerId(2));
+    world.pass(29_999);
+    assert_eq!(world.propose(), None);
+    world.pass(1);
+    assert_eq!(world.propose(), Some(vec![1]));
+}
+
+#[test]
+fn a_fetch_ends_a_withdrawal() {
+    let mut world = with_silent_followers(100);
+    world.insync.note_withdrawal(BrokerId(3));
+    world.fetch(3, 0);
+    world.pass(5_000);
+    world.fetch(2, 1);
+    assert_eq!(world.propose(), None);
+}
+
+#[test]
+fn a_leader_that_was_paused_removes_nobody() {
+    let mut world = with_silent_followers(40_000);
+    world.unresponsive = vec![3];
+    world.may_shrink = false;
+    world.fetch(2, 1);
+    assert_eq!(world.propose(), None);
+}
+
+#[test]
+fn a_stream_that_is_steadily_twenty_seconds_behind_stays_in_the_isr() {
+    let mut world = World::new(&[1, 2]);
+    for _ in 0..100 {
+        world.append();
+        world.pass(1_000);
+        let durable = (world.end - 20).max(0);
+        world.note(2, durable, Progress::Durable(Offset(durable)));
+        assert_eq!(world.propose(), None, "after {} s", world.end);
+    }
 }

@@ -6,13 +6,11 @@ use std::time::Duration;
 
 use ottla_broker::cluster::controller_driver::ControllerEvent;
 use ottla_broker::cluster::controller_handle::ControllerHandle as _;
-use ottla_broker::cluster::peers::{Greeting, heartbeats};
+use ottla_broker::cluster::peers::{Greeting, SessionTimeout};
 use ottla_replica::clock::Clock as _;
 
 use super::{Defect, World, machine_of};
 use crate::model::Violation;
-
-const SESSION: Duration = Duration::from_millis(1_500);
 
 /// A heartbeat in flight between two processes, each identified by machine index and process
 /// number.
@@ -28,7 +26,7 @@ impl World {
         let now = self.clock.elapsed();
         let is_round = now >= self.next_greeting;
         if is_round {
-            self.next_greeting = now + heartbeats::interval(SESSION);
+            self.next_greeting = now + SessionTimeout::default().heartbeat_interval();
         }
         let expedited = self.network.take_expedited();
         for (at, from) in self.machines.iter().enumerate() {
@@ -88,7 +86,7 @@ impl World {
                 self.network.expedite(to.id);
             }
             if self.defect == Some(Defect::LeasesCountFromHearing) {
-                let end = to.clock.now() + SESSION - SESSION / 8;
+                let end = to.clock.now() + SessionTimeout::of(&to.config).lease();
                 event_queue.lease().lasts_until(Some(end));
             }
         }

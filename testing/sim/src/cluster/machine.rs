@@ -10,7 +10,7 @@ use ottla_broker::broker::Broker;
 use ottla_broker::cluster::controller_driver::{ClusterPeers, ControllerEvent, ControllerQueue};
 use ottla_broker::cluster::controller_handle::ControllerHandle as _;
 use ottla_broker::cluster::peers::formation::{Formation, Founding};
-use ottla_broker::cluster::peers::{Greeting, MembershipState, NOT_REGISTERED};
+use ottla_broker::cluster::peers::{Greeting, MembershipState, NOT_REGISTERED, SessionTimeout};
 use ottla_broker::services::Services;
 use ottla_config::Config;
 use ottla_controller::{Command, Controller};
@@ -335,7 +335,7 @@ impl Machine {
             node: self.id,
             network: Arc::clone(network),
         });
-        let session = Duration::from_millis(self.config.replication.session_timeout_ms);
+        let session = SessionTimeout::of(&self.config);
         let first_voters = Founding::of(&self.config, None).voters.filter(|_| founds);
         let cluster_peers = ClusterPeers {
             peers,

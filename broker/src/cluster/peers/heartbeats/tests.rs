@@ -4,8 +4,8 @@ use ottla_replica::testing;
 
 use super::*;
 
-/// With this session timeout, a lease lasts 1,400 ms.
-const SESSION: Duration = Duration::from_millis(1_600);
+/// With this session timeout, a lease lasts 1,312.5 ms.
+const SESSION: SessionTimeout = SessionTimeout(Some(Duration::from_millis(1_600)));
 const ALL: [i32; 4] = [1, 2, 3, 4];
 
 fn disks() -> DiskHealth {
@@ -20,8 +20,12 @@ struct Nodes {
 impl Nodes {
     /// Creates the nodes with node 1 as the leader.
     fn new() -> Nodes {
+        Nodes::with_session(SESSION)
+    }
+
+    fn with_session(session: SessionTimeout) -> Nodes {
         let start = Instant::now();
-        let node = |id| Heartbeats::new(BrokerId(id), Uuid::from_u128(1), SESSION, disks(), start);
+        let node = |id| Heartbeats::new(BrokerId(id), Uuid::from_u128(1), session, disks(), start);
         let nodes = Nodes {
             start,
             nodes: ALL.map(node).into(),
@@ -65,6 +69,21 @@ impl Nodes {
         }
     }
 
+    /// Lets these nodes exchange heartbeats with the voters among them, four times a second.
+    fn run(&self, running: &[i32], ms: std::ops::RangeInclusive<u64>) {
+        for ms in ms.step_by(250) {
+            for id in running {
+                let voters = running.iter().filter(|voter| **voter < 4 && *voter != id);
+                self.beat(*id, &Vec::from_iter(voters.copied()), ms);
+            }
+        }
+    }
+
+    fn unresponsive(&self, id: i32, ms: u64) -> Vec<i32> {
+        let nodes = self.node(id).unresponsive(self.at(ms));
+        nodes.iter().map(|node| node.0).collect()
+    }
+
     fn holds(&self, id: i32, ms: u64) -> bool {
         self.node(id).lease.holds(self.at(ms))
     }
@@ -81,7 +100,7 @@ fn a_lease_counts_from_sending_however_late_the_answer_is_read() {
     assert!(!nodes.holds(2, 0));
     nodes.carry(2, 1, (100, 150));
     nodes.carry(1, 2, (300, 900));
-    assert!(nodes.holds(2, 1_499) && !nodes.holds(2, 1_500));
+    assert!(nodes.holds(2, 1_412) && !nodes.holds(2, 1_413));
     assert!(!nodes.begin_fencing(1, 2, 1_750) && nodes.begin_fencing(1, 2, 1_751));
     // The node was paused, and now reads a heartbeat that was waiting in its socket.
     nodes.carry(1, 2, (600, 5_000));
@@ -195,4 +214,38 @@ fn only_an_answer_to_a_later_heartbeat_proves_that_a_broker_still_runs() {
     );
     nodes.beat(1, &[4], 200);
     assert!(runs(4) && !runs(2));
+}
+
+#[test]
+fn from_level_3_a_silent_broker_is_fenced_after_nine_seconds_and_has_no_longer_lease() {
+    for (level, fenced_after_ms) in [(2, 1_500), (3, 9_000)] {
+        let nodes = Nodes::with_session(SessionTimeout(None));
+        ALL.iter()
+            .for_each(|id| nodes.node(*id).note_level(Level(level)));
+        nodes.beat(2, &[1], 0);
+        assert!(nodes.holds(2, 1_312) && !nodes.holds(2, 1_313));
+        let lease = nodes.node(2).lease();
+        assert_eq!(lease.is_in_grace(nodes.at(7_874)), level == 3);
+        assert!(!lease.is_in_grace(nodes.at(7_875)));
+        assert!(!nodes.begin_fencing(1, 2, fenced_after_ms));
+        assert!(nodes.begin_fencing(1, 2, fenced_after_ms + 1));
+    }
+}
+
+#[test]
+fn a_node_is_unresponsive_if_a_majority_of_the_voters_says_so() {
+    let nodes = Nodes::new();
+    nodes.run(&ALL, 0..=1_000);
+    nodes.run(&[1, 2, 4], 1_250..=2_250);
+    assert!(nodes.unresponsive(1, 2_250).is_empty());
+    nodes.run(&[1, 2, 4], 2_500..=2_500);
+    for id in [1, 2, 4] {
+        assert_eq!(nodes.unresponsive(id, 2_500), [3]);
+    }
+    // Node 3 has heard nobody, and that is its own fault.
+    assert!(nodes.unresponsive(3, 2_500).is_empty());
+    nodes.beat(3, &[1], 2_600);
+    for id in [1, 3] {
+        assert!(nodes.unresponsive(id, 2_600).is_empty());
+    }
 }

@@ -8,11 +8,12 @@ use super::*;
 #[test]
 fn a_rejected_expansion_releases_the_high_watermark_without_another_visit() {
     let mut client = follower(1);
-    client.wire.sleep(2_000);
+    client.wire.sleep(6_000);
     assert_eq!(client.check_isr(), [(0, 1)]);
     client.fetch(&[]);
     let isr_changes = &client.wire.world.broker.replicas.isr_changes;
-    let (partition, expansion) = isr_changes.take(false, client.wire.now).remove(0);
+    let check = isr_changes.check_at(client.wire.now);
+    let (partition, expansion) = isr_changes.take(false, &check).remove(0);
     client.append(0);
     assert_eq!(partition.marks().unwrap().high_watermark, Offset(0));
     partition.isr_refused(expansion.partition_epoch);

@@ -203,6 +203,8 @@ impl ParkedProduce {
         let slowed = produce.partitions.iter().any(|o| o.slowed.is_some());
         let until = deadline_after_ms(now, timeout_ms);
         let followed = awaits_others(&produce);
+        let mut awaited = produce.partitions.iter().flat_map(|it| &it.awaits);
+        let lacks_lease = produce.acks != ALL_IN_SYNC && awaited.any(|(_, it)| it.by_all);
         ParkedProduce {
             produce,
             waiter: Arc::clone(commits.waiter()),
@@ -211,7 +213,7 @@ impl ParkedProduce {
             joining: Joining::Over(Ok(())),
             slowed_until: slowed.then_some(until),
             give_up_at: followed.then_some(until),
-            poll_at: None,
+            poll_at: lacks_lease.then(|| now + LOOK_AGAIN),
         }
     }
 
@@ -321,8 +323,16 @@ impl ParkedProduce {
             let Some((partition, commit_condition)) = &outcome.awaits else {
                 continue;
             };
+            // A write with `acks=1` waits for the followers only during the lease's grace period.
+            // Its client must then look for the next leader.
+            let may_be_replaced = self.produce.acks != ALL_IN_SYNC
+                && commit_condition.by_all
+                && !self.produce.broker.replicas.lease.is_in_grace(now);
             match partition.is_committed(*commit_condition) {
                 Ok(true) => outcome.awaits = None,
+                Ok(false) if may_be_replaced => {
+                    outcome.not_committed(ErrorCode::NOT_LEADER_OR_FOLLOWER, None);
+                }
                 // Only replicated partitions time out, because followers may have failed. The local
                 // disk is waited for indefinitely.
                 Ok(false) if is_over && partition.is_replicated() => {
