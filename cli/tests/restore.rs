@@ -357,7 +357,7 @@ fn any_time_of_a_backup_under_load_has_whole_transactions_and_the_state_of_the_s
         serde_json::from_str::<Value>(&told).unwrap()[0]["cut"].take()
     };
     assert_eq!(cut(&target, &copy), cut(&source, "a"));
-    // These producers get the same producer ids as the restored batches.
+    // These producers have the same transactional ids as those of the restored batches.
     let before = target.read(&copy).len();
     for id in ["x", "y"] {
         let mut writer = Writer::new(&target, id);

@@ -45,7 +45,8 @@ pub use features::{
 };
 pub use longest_log::ReportedEnds;
 pub use placement::FactorChange;
-pub use producer_ids::PRODUCER_ID_BLOCK_COUNT;
+pub(crate) use producer_ids::random_step;
+pub use producer_ids::{PRODUCER_ID_BLOCK_COUNT, PRODUCER_ID_STEP_MIN};
 
 /// Limits that keep one request from exhausting the memory of every node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -89,8 +90,8 @@ impl Decision {
     }
 }
 
-/// Decides `command` against `image`. `rng` generates topic ids and the starting point of replica
-/// placement.
+/// Decides `command` against `image`. `rng` generates topic ids, the starting point of replica
+/// placement and the steps of the producer ids.
 pub fn decide(
     image: &MetadataImage,
     limits: &Limits,
@@ -164,11 +165,11 @@ pub fn decide(
         Command::AlterConfigs {
             resources,
             validate_only,
-        } => configs::alter(image, limits, resources, *validate_only),
+        } => configs::alter(image, limits, resources, *validate_only, rng),
         Command::AllocateProducerIds {
             broker_id,
             broker_epoch,
-        } => producer_ids::allocate(image, *broker_id, *broker_epoch),
+        } => producer_ids::allocate(image, *broker_id, *broker_epoch, rng),
         Command::UpdateFeatures {
             updates,
             validate_only,

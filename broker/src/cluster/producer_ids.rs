@@ -4,6 +4,7 @@
 
 use std::collections::VecDeque;
 
+use ottla_controller::decide::PRODUCER_ID_STEP_MIN;
 use ottla_protocol::types::ProducerId;
 use parking_lot::Mutex;
 
@@ -35,6 +36,13 @@ impl ProducerIds {
     /// Whether [`ProducerIds::take`] would currently return an id.
     pub fn has_some(&self) -> bool {
         !self.blocks.lock().is_empty()
+    }
+
+    /// Drops the blocks from before a random step of the controller's allocator, which has reached
+    /// `next_producer_id`. Another cluster may have issued their ids.
+    pub fn drop_outdated(&self, next_producer_id: ProducerId) {
+        let oldest_end = next_producer_id.0 - PRODUCER_ID_STEP_MIN;
+        self.blocks.lock().retain(|block| block.end > oldest_end);
     }
 
     /// Adds a block that the controller allocated exclusively to this broker.

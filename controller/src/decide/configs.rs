@@ -4,11 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use rand::Rng;
+
 use crate::command::{
     AlterConfigsError, BrokerNotRegistered, CommandReply, ConfigAlteration, ConfigChange, ConfigOp,
     LimitExceeded,
 };
-use crate::decide::{Decision, Limits, first_of_each};
+use crate::decide::{Decision, Limits, first_of_each, random_step};
 use crate::image::MetadataImage;
 use crate::record::{ConfigResource, MetadataRecord};
 
@@ -21,7 +23,9 @@ pub(super) fn alter(
     limits: &Limits,
     resources: &[ConfigAlteration],
     validate_only: bool,
+    rng: &mut impl Rng,
 ) -> Decision {
+    let mut releases_mirror = false;
     let mut records = Vec::new();
     let mut results = Vec::new();
     for (alteration, is_duplicate) in first_of_each(resources, |one| &one.resource) {
@@ -37,6 +41,7 @@ pub(super) fn alter(
             let epochs = super::mirrors::epochs(image, resource, &target)?;
             if !validate_only {
                 append_difference(resource, image.configs.of(resource), &target, &mut records);
+                releases_mirror |= epochs.iter().any(super::mirrors::is_release);
                 records.extend(epochs);
                 records.extend(truncations);
                 if let ConfigResource::Broker(id) = resource
@@ -49,6 +54,12 @@ pub(super) fn alter(
             Ok(())
         });
         results.push((resource.clone(), result));
+    }
+    // Every promotion and restore ends with a release, after which another cluster's producers may
+    // write to the topic.
+    if releases_mirror {
+        let next_producer_id = random_step(image.next_producer_id, rng);
+        records.push(MetadataRecord::ProducerIds { next_producer_id });
     }
     Decision {
         records,

@@ -77,3 +77,8 @@ pub(super) fn epochs(
     }
     Ok(records)
 }
+
+/// Whether a record from [`epochs`] makes a mirror's partition an ordinary one.
+pub(super) fn is_release(record: &MetadataRecord) -> bool {
+    matches!(record, MetadataRecord::PartitionChange(change) if !change.leader_epoch.is_of_mirror())
+}

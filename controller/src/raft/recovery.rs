@@ -19,12 +19,14 @@ use raft::Storage as _;
 use raft::eraftpb::{
     ConfChangeType, ConfChangeV2, ConfState, EntryType, HardState, SnapshotMetadata,
 };
+use rand::Rng;
 
 use super::examine::{copy_files, copy_to_memory};
 use super::state::{DIRECTORY, StoredSnapshot, VOTER_POSITIONS};
 use super::store::Store;
 use super::wire::{broker_id, raft_id};
 use super::{Controller, ControllerError, LogEnd, decode_entry, log, position, versions};
+use crate::decide::random_step;
 use crate::image::{MetadataImage, PartitionImage};
 use crate::record::{MetadataRecord, NodeState, PartitionEpoch, encode_batch};
 
@@ -119,7 +121,7 @@ impl Recovery {
 
     /// Copies the metadata files, and replaces them. The new snapshot is the single step that takes
     /// effect, so after a crash the metadata is either recovered or unchanged.
-    pub fn execute(&self, disk: Arc<dyn Disk>) -> Result<(), ControllerError> {
+    pub fn execute(&self, disk: Arc<dyn Disk>, rng: &mut impl Rng) -> Result<(), ControllerError> {
         let backup = self.backup_folder();
         copy_files(&*disk, DIRECTORY, &*disk, &backup)?;
         copy_files(&*disk, log::DIRECTORY, &*disk, &format!("{backup}/log"))?;
@@ -144,7 +146,7 @@ impl Recovery {
             index,
             term,
         };
-        let data = encode_batch(&self.recovered_records());
+        let data = encode_batch(&self.recovered_records(rng));
         store.install(&StoredSnapshot { metadata, data }.into_raft())?;
         let io = || ControllerError::io(VOTER_POSITIONS);
         if disk.exists(VOTER_POSITIONS).map_err(io())? {
@@ -155,7 +157,7 @@ impl Recovery {
 
     /// Returns the snapshot of the recovered metadata, in which every broker is fenced and no
     /// partition has a leader.
-    fn recovered_records(&self) -> Vec<MetadataRecord> {
+    fn recovered_records(&self, rng: &mut impl Rng) -> Vec<MetadataRecord> {
         let mut image = self.image.clone();
         for broker in self.image.brokers.iter() {
             image.apply(&MetadataRecord::BrokerFencing {
@@ -178,8 +180,9 @@ impl Recovery {
             }
             image.apply(&MetadataRecord::Node { node_id, state });
         }
-        image.next_producer_id =
-            ProducerId(image.next_producer_id.0.saturating_add(PRODUCER_ID_JUMP));
+        // The random step also separates two recoveries from the same metadata.
+        let past_lost_ids = ProducerId(image.next_producer_id.0.saturating_add(PRODUCER_ID_JUMP));
+        image.next_producer_id = random_step(past_lost_ids, rng);
         versions::snapshot_records(&image)
     }
 }

@@ -92,10 +92,11 @@ pub fn with_ids<T: Send + 'static>(
     ctx: &RequestContext<'_>,
     next: impl FnOnce(Instant) -> Reply<Result<T, ErrorCode>> + Send + 'static,
 ) -> Reply<Result<T, ErrorCode>> {
+    let image = producers.metadata.image();
+    producers.producer_ids.drop_outdated(image.next_producer_id);
     if producers.producer_ids.has_some() {
         return next(ctx.now);
     }
-    let image = producers.metadata.image();
     let Some(registered) = image.brokers.get(producers.node_id) else {
         return Reply::Now(Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS));
     };
@@ -144,4 +145,30 @@ pub(crate) fn failed(error: ErrorCode) -> InitProducerIdResponse {
         .with_error_code(error.code())
         .with_producer_id((-1).into())
         .with_producer_epoch(-1)
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_controller::decide::PRODUCER_ID_STEP_MIN;
+    use ottla_protocol::mirror::MIRROR_OF;
+
+    use super::*;
+    use crate::handlers::testing::TestBroker;
+
+    const TOPIC: i8 = 2;
+
+    #[test]
+    fn a_broker_issues_no_id_from_before_the_release_of_a_mirror() {
+        let test = TestBroker::new();
+        test.create_topic("t", 1);
+        let new_id = || {
+            let request = InitProducerIdRequest::default().with_transactional_id(None);
+            test.call(4, request).producer_id.0
+        };
+        let first = new_id();
+        test.set_config(TOPIC, "t", MIRROR_OF, "restore:x");
+        assert_eq!(new_id(), first + 1);
+        test.set_config(TOPIC, "t", MIRROR_OF, "");
+        assert!(new_id() > first + PRODUCER_ID_STEP_MIN);
+    }
 }

@@ -7,6 +7,8 @@ use clap::Args;
 use ottla_controller::raft::Recovery;
 use ottla_controller::{Controller, ControllerError};
 use ottla_storage::layout::{self, Owner};
+use rand::SeedableRng;
+use rand::rngs::StdRng;
 
 use super::directory::{Directory, disk_fault};
 use crate::fault::{Exit, Fault, Outcome};
@@ -65,7 +67,9 @@ pub(crate) fn run(args: &RecoverQuorumArgs, output: OutputFormat) -> Outcome {
         log_notice("nothing was changed");
         return Ok(());
     }
-    recovery.execute(disk.clone()).map_err(disk_fault)?;
+    recovery
+        .execute(disk.clone(), &mut StdRng::from_os_rng())
+        .map_err(disk_fault)?;
     notice!(
         "node {node} is now the only voter, and the former metadata is in {}. Start the node; \
          it needs the controller role and a controller listener. Before any other former node \

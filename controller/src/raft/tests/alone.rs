@@ -69,13 +69,14 @@ fn changes_are_told_before_the_replies_that_speak_of_them() {
 #[test]
 fn everything_is_there_again_after_a_restart_and_epochs_go_on() {
     let disk = MemoryDisk::new();
+    let first_producer_id;
     let (cluster_id, before) = {
         let mut alone = Alone::open(&disk, 1).unwrap();
         alone.register(1).unwrap();
         for i in 0..20 {
             alone.create(&format!("topic-{i}")).unwrap();
         }
-        assert_eq!(alone.producer_ids().unwrap(), 0);
+        first_producer_id = alone.producer_ids().unwrap();
         (
             alone.controller.image().cluster_id.clone(),
             alone.controller.image(),
@@ -91,7 +92,7 @@ fn everything_is_there_again_after_a_restart_and_epochs_go_on() {
     assert!(alone.broker_epoch > epoch);
     let image = alone.controller.image();
     assert_eq!(leader_epoch(&image, "topic-0"), Some(LeaderEpoch(1)));
-    assert_eq!(alone.producer_ids().unwrap(), 1000);
+    assert_eq!(alone.producer_ids().unwrap(), first_producer_id + 1000);
     alone.create("later").unwrap();
     let image = alone.controller.image();
     let later = image.topics.by_name("later").unwrap().id;

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 
 use ottla_protocol::types::TopicId;
 use ottla_storage::disk::memory::Crash;
+use rand::SeedableRng;
+use rand::rngs::StdRng;
 
 use super::*;
 
@@ -182,21 +184,36 @@ fn a_second_power_cut_during_every_operation_of_the_recovery_changes_nothing() {
     }
 }
 
+fn recover(disk: &MemoryDisk, seed: u64) -> Result<(), ControllerError> {
+    let recovery = crate::raft::Recovery::plan(disk, BrokerId(0))?;
+    recovery.execute(Arc::new(disk.clone()), &mut StdRng::seed_from_u64(seed))
+}
+
+#[test]
+fn two_recoveries_from_the_same_metadata_issue_different_producer_ids() {
+    let [one, other] = [1, 2].map(|seed| {
+        let disk = MemoryDisk::new();
+        story(&disk, &mut Promised::default()).unwrap();
+        recover(&disk, seed).unwrap();
+        let mut alone = Alone::open(&disk, 5).unwrap();
+        alone.register(9).unwrap();
+        alone.producer_ids().unwrap()
+    });
+    assert!(one.abs_diff(other) > 1_000_000, "{one} and {other}");
+}
+
 #[test]
 fn a_recovery_of_the_quorum_that_is_interrupted_anywhere_can_be_repeated() {
-    let recover = |disk: &MemoryDisk| {
-        crate::raft::Recovery::plan(disk, BrokerId(0))?.execute(Arc::new(disk.clone()))
-    };
     for point in 0.. {
         for is_repeated in [false, true] {
             let disk = MemoryDisk::new();
             let mut promised = Promised::default();
             story(&disk, &mut promised).unwrap();
             disk.halt_after(point);
-            let is_done = recover(&disk).is_ok();
+            let is_done = recover(&disk, point).is_ok();
             disk.crash(Crash::PowerLoss { seed: point });
             if is_repeated && !is_done {
-                recover(&disk).unwrap();
+                recover(&disk, point).unwrap();
             }
             aftermath(&disk, &mut promised);
             if is_done {
