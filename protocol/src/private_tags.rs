@@ -121,6 +121,9 @@ private_tags! {
     /// In a request without topics, as JSON: a node id and a change to that node, such as a drain.
     /// Empty in the response, where it confirms that the broker has understood the request.
     NODE_CHANGE_TAG: i32 = 10_001 in AlterPartitionReassignments, level 0;
+    /// In a partition of the request: the replicas from which the move was planned, each as an
+    /// int32. If the partition has others by now, its error is `REASSIGNMENT_IN_PROGRESS`.
+    EXPECTED_REPLICAS_TAG: i32 = 10_002 in AlterPartitionReassignments, level 0;
 
     /// In the request: the [`StrayFolder`](crate::health::StrayFolder)s to remove. In the response
     /// it is empty, and means that the broker has accepted the request.

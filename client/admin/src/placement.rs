@@ -16,7 +16,9 @@ use ottla_protocol::messages as api;
 use ottla_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use ottla_protocol::private_tags::{LIMITED_TAG, NODE_CHANGE_TAG, NODES_TAG};
+use ottla_protocol::private_tags::{
+    EXPECTED_REPLICAS_TAG, LIMITED_TAG, NODE_CHANGE_TAG, NODES_TAG,
+};
 use ottla_protocol::topic_name::hidden_name;
 use ottla_protocol::types::BrokerId;
 
@@ -52,8 +54,48 @@ pub struct Remaining {
     pub bytes: u64,
 }
 
-/// A partition with the replicas that it should have. `None` cancels its reassignment.
-pub type Target = (Arc<str>, i32, Option<Vec<BrokerId>>);
+/// A partition with the replicas that it should have.
+pub struct Target {
+    pub topic: Arc<str>,
+    pub partition: i32,
+    /// `None` cancels the partition's reassignment.
+    pub replicas: Option<Vec<BrokerId>>,
+    /// The replicas from which the move was planned. Ottla refuses the move if the partition has
+    /// others by then. Apache Kafka ignores them.
+    pub expected: Option<Vec<BrokerId>>,
+}
+
+impl Target {
+    /// Moves the partition to `replicas`, unless its replicas have changed since they were read.
+    pub fn planned(from: &PartitionLoad, replicas: Vec<BrokerId>) -> Target {
+        Target {
+            replicas: Some(replicas),
+            expected: Some(from.replicas.clone()),
+            ..Target::cancellation(from)
+        }
+    }
+
+    pub fn cancellation(of: &PartitionLoad) -> Target {
+        Target {
+            topic: Arc::clone(&of.topic),
+            partition: of.index,
+            replicas: None,
+            expected: None,
+        }
+    }
+
+    fn to_wire(&self) -> ReassignablePartition {
+        let mut wire = ReassignablePartition::default().with_partition_index(self.partition);
+        let replicas = self.replicas.as_ref();
+        wire.replicas = replicas.map(|ids| ids.iter().map(|id| api::BrokerId(id.0)).collect());
+        if let Some(expected) = &self.expected {
+            let bytes = expected.iter().flat_map(|id| id.0.to_be_bytes()).collect();
+            wire.unknown_tagged_fields
+                .insert(EXPECTED_REPLICAS_TAG, bytes);
+        }
+        wire
+    }
+}
 
 pub fn ids(nodes: &[api::BrokerId]) -> Vec<BrokerId> {
     nodes.iter().map(|node| BrokerId(node.0)).collect()
@@ -259,23 +301,16 @@ pub fn reassign(cluster: &mut Cluster, targets: &[Target]) -> Outcome<Vec<Error>
     let mut refusals = Vec::new();
     for some in targets.chunks(REQUEST_PARTITIONS_MAX) {
         let topics = some
-            .chunk_by(|one, other| one.0 == other.0)
+            .chunk_by(|one, other| one.topic == other.topic)
             .map(|of_topic| {
-                let partitions = of_topic.iter().map(|(_, index, replicas)| {
-                    let wire =
-                        |ids: &Vec<BrokerId>| ids.iter().map(|id| api::BrokerId(id.0)).collect();
-                    ReassignablePartition::default()
-                        .with_partition_index(*index)
-                        .with_replicas(replicas.as_ref().map(wire))
-                });
                 ReassignableTopic::default()
-                    .with_name(topic_name(&of_topic[0].0))
-                    .with_partitions(partitions.collect())
+                    .with_name(topic_name(&of_topic[0].topic))
+                    .with_partitions(of_topic.iter().map(Target::to_wire).collect())
             });
         let mut request = api::AlterPartitionReassignmentsRequest::default()
             .with_timeout_ms(cluster.timeout_ms())
             .with_topics(topics.collect());
-        let starts_moves = some.iter().any(|(.., replicas)| replicas.is_some());
+        let starts_moves = some.iter().any(|target| target.replicas.is_some());
         if starts_moves {
             request
                 .unknown_tagged_fields
@@ -302,7 +337,7 @@ pub fn reassign(cluster: &mut Cluster, targets: &[Target]) -> Outcome<Vec<Error>
                     topic.name.as_str(),
                     refused.partition_index
                 );
-                refusals.push(Error::broker(
+                refusals.push(refusal(
                     &doing,
                     refused.error_code,
                     error_text(refused.error_message.as_ref()),
@@ -317,6 +352,19 @@ pub fn reassign(cluster: &mut Cluster, targets: &[Target]) -> Outcome<Vec<Error>
         );
     }
     Ok(refusals)
+}
+
+fn refusal(doing: &str, code: i16, message: Option<&str>) -> Error {
+    let error = Error::broker(doing, code, message);
+    if ErrorCode(code) != ErrorCode::REASSIGNMENT_IN_PROGRESS {
+        return error;
+    }
+    Error {
+        reason: Reason::StaleMove,
+        kind: ErrorKind::Conflict,
+        what: format!("{doing} was refused"),
+        ..error.hint("make a new plan; `ottla cluster moves` shows the moves in progress")
+    }
 }
 
 /// Drains a broker, and returns the names of the partitions that it still leads. A user who could

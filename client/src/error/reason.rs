@@ -53,6 +53,7 @@ reasons! {
     // Nodes.
     UnknownNode = "E1231",
     NodeChangeRefused = "E1232",
+    StaleMove = "E1232",
     // Records and transactions.
     UnknownTransaction = "E1219",
     NoLeader = "E1301",

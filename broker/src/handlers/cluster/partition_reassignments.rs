@@ -3,9 +3,11 @@
 //!
 //! A private tagged field turns AlterPartitionReassignments into a drain or a decommission. Those
 //! need the same permission, and a broker that does not know the tag does nothing.
+//! Another tag has the replicas from which a move was planned, so that a stale plan is refused.
 
 use ottla_protocol::topic_name::hidden_id;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_controller::command::{AssignmentError, NodeChange, ReassignError, Reassignment};
@@ -23,7 +25,7 @@ use ottla_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, TopicName,
 };
-use ottla_protocol::private_tags::{LIMITED_TAG, NODE_CHANGE_TAG};
+use ottla_protocol::private_tags::{EXPECTED_REPLICAS_TAG, LIMITED_TAG, NODE_CHANGE_TAG};
 use ottla_protocol::types::BrokerId;
 
 use crate::broker::Topics;
@@ -95,12 +97,13 @@ pub fn alter(
             None => image.topics.by_name(&topic.name.0),
         };
         let partitions = topic.partitions.into_iter().map(|partition| {
+            let expected = partition.unknown_tagged_fields.get(&EXPECTED_REPLICAS_TAG);
             let known = known.map(|known| {
                 wanted.push(Reassignment {
                     topic_id: known.id,
                     partition: partition.partition_index,
                     replicas: partition.replicas.map(|ids| our_broker_ids(&ids)),
-                    expected: None,
+                    expected: expected.map(|bytes| decode_broker_ids(bytes)),
                 });
                 wanted.len() - 1
             });
@@ -109,19 +112,25 @@ pub fn alter(
         asked.push((topic.name, partitions.collect()));
     }
     if wanted.is_empty() {
-        return Reply::Now(response(&image, asked, may_change_factor, &[]));
+        return Reply::Now(response(asked, may_change_factor, &[]));
     }
     let command = Command::Reassign {
-        partitions: wanted,
+        partitions: wanted.clone(),
         may_change_factor,
         is_limited,
     };
+    let metadata = Arc::clone(&ctx.broker.metadata);
     ctx.submit(command, request.timeout_ms, move |outcome| {
         let results = match &outcome {
             Ok(CommandReply::PartitionsReassigned(results)) => &results[..],
             Ok(_) | Err(TimedOut) => &[],
         };
-        let mut response = response(&image, asked, may_change_factor, results);
+        let image = metadata.image();
+        let outcomes = wanted.iter().zip(results).map(|(wanted, result)| {
+            result.clone().map_err(|error| failure(&image, error))?;
+            check_took_effect(&image, wanted)
+        });
+        let mut response = response(asked, may_change_factor, &Vec::from_iter(outcomes));
         if confirms_limit {
             response
                 .unknown_tagged_fields
@@ -129,6 +138,30 @@ pub fn alter(
         }
         response
     })
+}
+
+fn decode_broker_ids(bytes: &[u8]) -> Vec<BrokerId> {
+    let ids = bytes.as_chunks().0.iter();
+    ids.map(|id| BrokerId(i32::from_be_bytes(*id))).collect()
+}
+
+/// Fails if the controller has skipped a move because its plan was stale. The controller's reply
+/// has no error for that, which nodes of earlier releases could not read, but `image` includes the
+/// decision.
+fn check_took_effect(image: &MetadataImage, wanted: &Reassignment) -> Result<(), Failure> {
+    let (Some(replicas), Some(_)) = (&wanted.replicas, &wanted.expected) else {
+        return Ok(());
+    };
+    let partition = image.topics.partition(wanted.topic_id, wanted.partition);
+    if partition
+        .ok_or(ReassignError::UnknownPartition)?
+        .target_replicas()
+        == *replicas
+    {
+        return Ok(());
+    }
+    let message = "its replicas have changed since the plan was made";
+    Err(Failure::new(ErrorCode::REASSIGNMENT_IN_PROGRESS, message))
 }
 
 fn change_node(
@@ -185,14 +218,13 @@ fn failure(image: &MetadataImage, error: ReassignError) -> Failure {
 }
 
 fn response(
-    image: &MetadataImage,
     asked: Asked,
     may_change_factor: bool,
-    results: &[Result<(), ReassignError>],
+    results: &[Result<(), Failure>],
 ) -> AlterPartitionReassignmentsResponse {
     let partition_response = |(index, place): (i32, Option<usize>)| {
         let outcome = match place.map(|place| results.get(place)) {
-            Some(Some(result)) => result.clone().map_err(|error| failure(image, error)),
+            Some(Some(result)) => result.clone(),
             Some(None) => Err(TimedOut.into()),
             None => Err(ReassignError::UnknownPartition.into()),
         };

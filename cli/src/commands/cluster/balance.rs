@@ -69,10 +69,7 @@ pub(super) fn run(args: &BalanceArgs, client: &ClientArgs) -> Outcome {
         log_notice("nothing was moved: add --yes to start");
         return Ok(());
     }
-    let target = |one: Move| {
-        let partition = &placement.partitions[one.partition];
-        (partition.topic.clone(), partition.index, Some(one.replicas))
-    };
+    let target = |one: Move| Target::planned(&placement.partitions[one.partition], one.replicas);
     let targets: Vec<Target> = plan.moves.into_iter().map(target).collect();
     reassign(&mut cluster, &targets)?;
     if args.wait {

@@ -73,7 +73,7 @@ pub(super) fn run(args: &MovesArgs, client: &ClientArgs) -> Outcome {
         "bytes_left" => placement.bytes_left(partition, state),
     };
     table.print_or(client.output, "no partition is being moved");
-    let targets = moves().map(|(one, _)| (one.topic.clone(), one.index, None));
+    let targets = moves().map(|(one, _)| Target::cancellation(one));
     let targets: Vec<Target> = targets.collect();
     if args.cancel {
         reassign(&mut cluster, &targets)?;

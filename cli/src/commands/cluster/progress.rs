@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 use ottla_admin::placement::{self, Placement, Remaining, Target};
 use ottla_admin::stalls::find_stalls;
 use ottla_client::cluster::Cluster;
+use ottla_client::retry::Backoff;
+use ottla_protocol::error::ErrorCode;
 
 use crate::commands::first_of;
 use crate::fault::{Exit, Fault, Outcome};
@@ -36,7 +38,13 @@ pub(crate) fn check_new_replicas(placement: &Placement, targets: &[Target]) -> O
             .filter(|(on, _)| *on == broker.id);
         load.bytes.max(stored.map(|(_, size)| size).sum())
     }));
-    for (topic, index, replicas) in targets {
+    for Target {
+        topic,
+        partition: index,
+        replicas,
+        ..
+    } in targets
+    {
         let Some(at) = placement.position(topic, *index) else {
             continue;
         };
@@ -82,6 +90,22 @@ pub(crate) fn reassign(cluster: &mut Cluster, targets: &[Target]) -> Outcome {
         refusals.truncate(1);
     }
     first_of(refusals, targets.len())
+}
+
+/// Repeats `attempt`, which reads the placement and starts moves, while its plan is refused as
+/// stale. The new plan then builds on the change that came first.
+pub(crate) fn replan_if_stale<T>(mut attempt: impl FnMut() -> Outcome<T>) -> Outcome<T> {
+    let mut backoff = Backoff::within(STALE_MAX);
+    loop {
+        match attempt() {
+            Err(fault)
+                if fault.code == Some(ErrorCode::REASSIGNMENT_IN_PROGRESS) && backoff.wait() =>
+            {
+                notice!("the replicas have changed meanwhile, so the moves are planned again");
+            }
+            outcome => return outcome,
+        }
+    }
 }
 
 /// Polls the cluster until `remaining` returns `None`. The caller has checked that the user may
@@ -147,7 +171,13 @@ pub(crate) fn wait_for_targets(cluster: &mut Cluster, targets: &[Target]) -> Out
     wait(cluster, |placement| {
         let mut left = Remaining::default();
         let mut diverted = None;
-        for (topic, index, wanted) in targets {
+        for Target {
+            topic,
+            partition: index,
+            replicas: wanted,
+            ..
+        } in targets
+        {
             let Some(at) = placement.position(topic, *index) else {
                 continue;
             };

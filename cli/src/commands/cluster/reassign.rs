@@ -38,12 +38,12 @@ pub(super) fn run(args: &ReassignArgs, client: &ClientArgs) -> Outcome {
     let mut cluster = client.connect()?;
     scope::partitions(&mut cluster, &partitions_file::scope(&entries))?;
     let placement = Placement::read_visible(&mut cluster)?;
-    let targets = entries.iter().map(|it| {
-        (
-            it.topic.as_str().into(),
-            it.partition,
-            Some(it.replicas.clone()),
-        )
+    // The file states the replicas without regard to the current ones, as it does in Kafka.
+    let targets = entries.iter().map(|it| Target {
+        topic: it.topic.as_str().into(),
+        partition: it.partition,
+        replicas: Some(it.replicas.clone()),
+        expected: None,
     });
     let targets: Vec<Target> = targets.collect();
     super::progress::check_new_replicas(&placement, &targets)?;

@@ -1,12 +1,13 @@
 //! `ottla topic move`: moves one partition to other brokers.
 
 use clap::Args;
-use ottla_admin::placement::Placement;
+use ottla_admin::placement::{Placement, Target};
+use ottla_client::cluster::Cluster;
 use ottla_protocol::types::BrokerId;
 
 use crate::arguments::ClientArgs;
 use crate::commands::cluster::progress::{
-    check_new_replicas, not_movable, reassign, wait_for_targets,
+    check_new_replicas, not_movable, reassign, replan_if_stale, wait_for_targets,
 };
 use crate::fault::{Exit, Fault, Outcome};
 use crate::output::notice;
@@ -29,8 +30,19 @@ pub(crate) struct MoveArgs {
 pub(super) fn run(args: &MoveArgs, client: &ClientArgs) -> Outcome {
     let mut cluster = client.connect()?;
     cluster.existing_topics(std::slice::from_ref(&args.topic))?;
-    let placement = Placement::read_visible(&mut cluster)?;
     let name = format!("{}-{}", args.topic, args.partition);
+    let targets = replan_if_stale(|| start(&mut cluster, args, &name))?;
+    if args.wait {
+        wait_for_targets(&mut cluster, &targets)?;
+        notice!("moved {name}");
+    } else {
+        notice!("started to move {name}; `ottla cluster moves` shows it");
+    }
+    Ok(())
+}
+
+fn start(cluster: &mut Cluster, args: &MoveArgs, name: &str) -> Outcome<[Target; 1]> {
+    let placement = Placement::read_visible(cluster)?;
     let mut partitions = placement.partitions.iter();
     let partition = partitions.find(|one| *one.topic == *args.topic && one.index == args.partition);
     let partition = partition.ok_or_else(|| {
@@ -47,17 +59,11 @@ pub(super) fn run(args: &MoveArgs, client: &ClientArgs) -> Outcome {
             partition.replicas.len(),
             replicas.len()
         );
-        return Err(not_movable(&name, why)
+        return Err(not_movable(name, why)
             .hint("`ottla topic alter --replicas` changes the number of replicas"));
     }
-    let targets = [(partition.topic.clone(), partition.index, Some(replicas))];
+    let targets = [Target::planned(partition, replicas)];
     check_new_replicas(&placement, &targets)?;
-    reassign(&mut cluster, &targets)?;
-    if args.wait {
-        wait_for_targets(&mut cluster, &targets)?;
-        notice!("moved {name}");
-    } else {
-        notice!("started to move {name}; `ottla cluster moves` shows it");
-    }
-    Ok(())
+    reassign(cluster, &targets)?;
+    Ok(targets)
 }

@@ -9,7 +9,7 @@ use ottla_protocol::types::BrokerId;
 
 use crate::arguments::ClientArgs;
 use crate::commands::change_status;
-use crate::commands::cluster::progress::reassign;
+use crate::commands::cluster::progress::{reassign, replan_if_stale};
 use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{Table, cells, notice};
 
@@ -43,6 +43,15 @@ pub(crate) fn set_count(
     if count == 0 {
         return Err(Fault::usage("the number of replicas must be at least 1"));
     }
+    replan_if_stale(|| plan_and_start(cluster, topic, count, dry_run))
+}
+
+fn plan_and_start(
+    cluster: &mut Cluster,
+    topic: &str,
+    count: usize,
+    dry_run: bool,
+) -> Outcome<Vec<(i32, Vec<i32>)>> {
     // The brokers in Metadata are not the live ones: a failed broker stays listed for a while.
     let placement = Placement::read_visible(cluster)?;
     let open = || placement.brokers.iter().filter(|it| it.role == Role::Open);
@@ -70,8 +79,9 @@ pub(crate) fn set_count(
     }
     let indexes = partitions.iter().map(|(it, _)| it.index);
     if !dry_run {
-        let target = |(index, place): (i32, &Vec<_>)| (topic.into(), index, Some(place.clone()));
-        let targets: Vec<Target> = indexes.clone().zip(&places).map(target).collect();
+        let moves = partitions.iter().zip(&places);
+        let targets = moves.map(|((from, _), place)| Target::planned(from, place.clone()));
+        let targets = Vec::from_iter(targets);
         reassign(cluster, &targets)?;
     }
     Ok(indexes

@@ -149,7 +149,7 @@ pub(crate) async fn start(
                 // The topic may be hidden from this user, and then its replicas are not known.
                 require_all(cluster, &format!("moving {topic}-{partition}"))?;
             }
-            if current.is_none_or(|current| numbers(&current.replicas) != from) {
+            let Some(current) = current.filter(|current| numbers(&current.replicas) == from) else {
                 let detail = format!("the replicas of {topic}-{partition} are not {from:?}");
                 return Err(Problem::new(
                     StatusCode::CONFLICT,
@@ -157,11 +157,10 @@ pub(crate) async fn start(
                     detail,
                     "nothing was moved; make a new plan",
                 ));
-            }
-            targets.push((
-                topic.into(),
-                partition,
-                Some(to.into_iter().map(BrokerId).collect()),
+            };
+            targets.push(Target::planned(
+                current,
+                to.into_iter().map(BrokerId).collect(),
             ));
         }
         change(cluster, &placement, &targets, dry_run)
@@ -176,17 +175,17 @@ pub(crate) async fn cancel(
     node.ask(move |cluster| {
         let placement = Placement::read(cluster, "cancelling all moves")?;
         let moving = placement.partitions.iter().filter(|one| one.is_reassigning);
-        let targets = Vec::from_iter(moving.map(|one| (one.topic.clone(), one.index, None)));
+        let targets = Vec::from_iter(moving.map(Target::cancellation));
         change(cluster, &placement, &targets, dry_run)
     })
     .await
 }
 
 /// Predicts the controller's refusal, because AlterPartitionReassignments cannot only validate.
-fn predict_refusal(placement: &Placement, (topic, index, replicas): &Target) -> Option<Error> {
-    let replicas = replicas.as_ref()?;
+fn predict_refusal(placement: &Placement, target: &Target) -> Option<Error> {
+    let replicas = target.replicas.as_ref()?;
     let is_registered = |id: &BrokerId| placement.brokers.iter().any(|broker| broker.id == *id);
-    let at = placement.position(topic, *index)?;
+    let at = placement.position(&target.topic, target.partition)?;
     let current = &placement.partitions[at];
     let state = &placement.states[at];
     let is_new = |id: &&BrokerId| !current.replicas.contains(id) && !state.removing.contains(id);
@@ -202,7 +201,7 @@ fn predict_refusal(placement: &Placement, (topic, index, replicas): &Target) -> 
     } else {
         return None;
     };
-    let doing = format!("reassigning {topic}-{index}");
+    let doing = format!("reassigning {}-{}", target.topic, target.partition);
     let code = ErrorCode::INVALID_REPLICA_ASSIGNMENT.0;
     Some(Error::broker(&doing, code, Some(why)))
 }

@@ -2,6 +2,9 @@
 //! controller.
 #![allow(clippy::unwrap_used)]
 
+use ottla_controller::Command;
+use ottla_controller::command::RegisterBroker;
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
@@ -9,6 +12,8 @@ use ottla_protocol::messages::{
     AlterPartitionReassignmentsRequest, BrokerId, ListPartitionReassignmentsRequest, StrBytes,
     TopicName,
 };
+use ottla_protocol::private_tags::EXPECTED_REPLICAS_TAG;
+use ottla_protocol::types;
 
 use crate::handlers::testing::TestBroker;
 
@@ -54,4 +59,46 @@ fn no_reassignment_is_ever_under_way() {
         ListPartitionReassignmentsRequest::default().with_topics(None),
     );
     assert_eq!((response.error_code, response.topics.len()), (0, 0));
+}
+
+#[test]
+fn the_second_of_two_plans_from_the_same_replicas_is_refused() {
+    let test = TestBroker::new();
+    test.create_topic("a", 1);
+    let first = test.image().brokers.iter().next().unwrap().clone();
+    for id in [2, 3] {
+        let register = Command::RegisterBroker(RegisterBroker {
+            broker_id: types::BrokerId(id),
+            cluster_id: None,
+            incarnation_id: first.incarnation_id,
+            endpoints: first.endpoints.clone(),
+            features: first.features.clone(),
+            rack: None,
+            log_dirs: Vec::new(),
+        });
+        test.broker.controller.submit(register, Box::new(drop));
+    }
+    // Returns the error and the partition's target.
+    let submit = |from: &[i32], to: &[i32]| {
+        let expected = from.iter().flat_map(|id| id.to_be_bytes()).collect();
+        let partition = ReassignablePartition::default()
+            .with_replicas(Some(to.iter().copied().map(BrokerId).collect()))
+            .with_unknown_tagged_field(EXPECTED_REPLICAS_TAG, expected);
+        let topic = ReassignableTopic::default()
+            .with_name(TopicName(StrBytes::from_static_str("a")))
+            .with_partitions(vec![partition]);
+        let request = AlterPartitionReassignmentsRequest::default().with_topics(vec![topic]);
+        let error = ErrorCode(test.call(0, request).responses[0].partitions[0].error_code);
+        let target = test.image().topics.by_name("a").unwrap().partitions[0].target_replicas();
+        (error, Vec::from_iter(target.iter().map(|id| id.0)))
+    };
+    assert_eq!(submit(&[1], &[1, 2]), (ErrorCode::NONE, vec![1, 2]));
+    let refused = (ErrorCode::REASSIGNMENT_IN_PROGRESS, vec![1, 2]);
+    assert_eq!(submit(&[1], &[3]), refused);
+    assert_eq!(
+        submit(&[1], &[1, 2]),
+        (ErrorCode::NONE, vec![1, 2]),
+        "a retry"
+    );
+    assert_eq!(submit(&[1, 2], &[1, 3]), (ErrorCode::NONE, vec![1, 3]));
 }
