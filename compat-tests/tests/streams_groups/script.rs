@@ -259,7 +259,11 @@ fn commits(session: &mut Session) -> Result<()> {
         )?;
         let fields = json!({"groupId": "app", "memberId": member, "generationId": epoch,
             "generationIdOrMemberEpoch": epoch, "topics": topics});
-        session.ask(TXN_OFFSET_COMMIT, 5, &with(producer.clone(), fields))?;
+        let request = with(producer.clone(), fields);
+        let response = session.send(TXN_OFFSET_COMMIT, 5, &request)?;
+        // Kafka's first producer id is 0, and Ottla's is random.
+        let shown = with(request, json!({"producerId": 0}));
+        session.keep(format!("{TXN_OFFSET_COMMIT} v5 {shown}"), response);
     }
     session.send(END_TXN, 5, &with(producer, json!({"committed": true})))?;
     // Wait for the transaction's marker.
