@@ -21,6 +21,7 @@ tests:
       - { series: 'ottla_archive_interval_seconds', values: 300x70 }
       - { series: 'ottla_health_problems{problem="no_lease"}', values: 0x10 1x60 }
       - { series: 'ottla_health_problems{problem="metadata_stalled"}', values: 0x10 1x60 }
+      - { series: 'ottla_health_problems{problem="controller_disk_failing"}', values: 0x10 1x60 }
       - { series: 'ottla_health_problems{problem="voters_behind"}', values: 0x10 1x60 }
       - { series: 'ottla_health_problems{problem="replicas_offline"}', values: 0x10 1x60 }
       - { series: 'ottla_health_problems{problem="log_dir_low"}', values: 0x10 1x60 }
@@ -51,6 +52,7 @@ tests:
           - { labels: '{alertname="OttlaArchiveBehind"}', value: 1 }
           - { labels: '{alertname="OttlaNodeCutOff"}', value: 1 }
           - { labels: '{alertname="OttlaMetadataStalled"}', value: 1 }
+          - { labels: '{alertname="OttlaControllerDiskFailing"}', value: 1 }
           - { labels: '{alertname="OttlaNodeMissing"}', value: 1 }
           - { labels: '{alertname="OttlaReplicasOffline"}', value: 1 }
           - { labels: '{alertname="OttlaDiskLow"}', value: 1 }

@@ -108,6 +108,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot write its metadata log"
           runbook: "Free space on the disk that holds the node's metadata log, or repair that disk."
+      - alert: OttlaControllerDiskFailing
+        expr: max by (job) (ottla_health_problems{problem="controller_disk_failing"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} controllers have a full, read-only or stalled disk"
+          runbook: "`ottla cluster health` names the controllers. Free space on their disks, or repair them."
       - alert: OttlaNodeMissing
         expr: max by (job, problem) (ottla_health_problems{problem=~"brokers_fenced|voters_behind"}) > 0
         for: 5m

@@ -69,6 +69,10 @@ kinds! {
         "Controller {ids} is offline or lags behind the metadata log"
         | "Controllers {ids} are offline or lag behind the metadata log"
         "start these nodes, or check their disks and controller listeners; stop no other voter";
+    CONTROLLER_DISK_FAILING "controller_disk_failing" Degraded
+        "Controller {ids} has its metadata log on a full, read-only or stalled disk"
+        | "Controllers {ids} have their metadata logs on full, read-only or stalled disks"
+        "free space on these disks, or repair them; stop no other voter";
     VOTER_IS_OBSERVER "voter_is_observer" Remark
         "This node is configured as a voter, but is only an observer of the quorum"
         "a new or restored node votes once it has caught up; otherwise run `ottla cluster voter \

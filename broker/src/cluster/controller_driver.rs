@@ -23,7 +23,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use ottla_controller::decide::ReportedEnds;
+use ottla_controller::decide::{DiskProblems, ReportedEnds};
 use ottla_controller::raft::{Announcement, PeerHistory};
 use ottla_controller::record::{BrokerEpoch, ControllerAddress};
 use ottla_controller::version::{ClusterVersions, Level};
@@ -312,6 +312,10 @@ impl ControllerHandle for ControllerQueue {
 
     fn unresponsive(&self, now: Instant) -> BTreeSet<BrokerId> {
         self.heartbeats.unresponsive(now)
+    }
+
+    fn peer_disk_problems(&self, now: Instant) -> DiskProblems {
+        self.heartbeats.peer_disk_problems(now)
     }
 
     fn suspects(&self) -> &Suspects {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
+use ottla_controller::decide::DiskProblems;
 use ottla_controller::raft::History;
 use ottla_controller::version::ClusterVersions;
 use ottla_controller::{Command, CommandReply, ControllerError, QuorumState};
@@ -35,6 +36,9 @@ pub trait ControllerHandle: Send + Sync {
     fn is_stalled(&self, now: Instant) -> bool;
     /// The nodes that the voters do not hear at the moment, or that can write to no disk.
     fn unresponsive(&self, now: Instant) -> BTreeSet<BrokerId>;
+    /// The disk problems in the heartbeats that this node receives. Every node hears the voters,
+    /// and a voter hears every node.
+    fn peer_disk_problems(&self, now: Instant) -> DiskProblems;
     /// The brokers that are suspected of having failed.
     fn suspects(&self) -> &Suspects;
 }

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use ottla_config::{Config, ListenerName};
+use ottla_controller::decide::DiskProblems;
 use ottla_controller::raft::ReplicaState;
 use ottla_controller::version::{ClusterVersions, Level};
 use ottla_controller::{Command, MetadataImage, QuorumState};
@@ -47,6 +48,7 @@ struct InlineController {
     broker: OnceLock<Weak<Broker>>,
     rng: Mutex<StdRng>,
     silent: AtomicBool,
+    disk_problems: Mutex<DiskProblems>,
     suspects: Suspects,
     lease: Arc<Lease>,
 }
@@ -99,6 +101,10 @@ impl ControllerHandle for InlineController {
 
     fn unresponsive(&self, _: std::time::Instant) -> std::collections::BTreeSet<BrokerId> {
         std::collections::BTreeSet::new()
+    }
+
+    fn peer_disk_problems(&self, _: std::time::Instant) -> DiskProblems {
+        self.disk_problems.lock().clone()
     }
 
     fn suspects(&self) -> &Suspects {
@@ -170,6 +176,7 @@ impl TestBroker {
             broker: OnceLock::new(),
             rng: Mutex::new(StdRng::seed_from_u64(7)),
             silent: AtomicBool::new(false),
+            disk_problems: Mutex::default(),
             suspects: Suspects::default(),
             lease: Arc::default(),
         });
@@ -256,6 +263,10 @@ impl TestBroker {
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
         let response = self.call(1, request);
         assert_eq!(response.responses[0].error_code, 0, "{response:?}");
+    }
+
+    pub(crate) fn set_peer_disk_problems(&self, disk_problems: DiskProblems) {
+        *self.controller.disk_problems.lock() = disk_problems;
     }
 
     /// Sends a request on the client listener and returns the response.

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
+use ottla_controller::decide::DiskProblems;
 use ottla_controller::image::PartitionImage;
 use ottla_controller::raft::ReplicaState;
 use ottla_controller::record::{ConfigResource, NodeState};
@@ -66,6 +67,8 @@ pub fn problems(broker: &Broker) -> Vec<Problem> {
     let deleted = image.topics.hidden_with_name(SCHEMAS_TOPIC);
     all.extend(health::SCHEMAS_DELETED.of(deleted.map(|id| format!("{SCHEMAS_TOPIC}, id {id}"))));
     all.extend(voters_behind(&quorum));
+    let disk_problems = broker.controller.peer_disk_problems(now);
+    all.extend(controller_disks(&image, &quorum, &disk_problems));
     all.extend(of_partitions(broker, &image));
     all.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
     all
@@ -102,6 +105,19 @@ fn voters_behind(quorum: &QuorumState) -> Option<Problem> {
     };
     let behind = quorum.voters.iter().filter(|voter| !keeps_up(voter));
     health::VOTERS_BEHIND.of(behind.map(|voter| voter.id.to_string()))
+}
+
+/// Reports the disks of dedicated controllers, which clients cannot ask. A voter that is also a
+/// broker reports its own.
+fn controller_disks(
+    image: &MetadataImage,
+    quorum: &QuorumState,
+    disk_problems: &DiskProblems,
+) -> Option<Problem> {
+    let voters = quorum.voters.iter().map(|voter| voter.id);
+    let dedicated = voters.filter(|id| image.brokers.get(*id).is_none());
+    let affected = dedicated.filter(|id| disk_problems.affect_metadata(*id));
+    health::CONTROLLER_DISK_FAILING.of(affected.map(|id| id.to_string()))
 }
 
 /// Reports the other nodes on which this node's `controller.quorum.voters` and the quorum disagree.

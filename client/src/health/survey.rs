@@ -38,6 +38,7 @@ pub(super) struct Survey {
     /// The brokers that are fenced or unreachable.
     pub(super) absent: BTreeSet<i32>,
     pub(super) voters: BTreeSet<i32>,
+    /// The voters that are offline, lag, or may be unable to write their metadata log.
     pub(super) voters_behind: BTreeSet<i32>,
     pub(super) visibility: Visibility,
     /// A broker has reported the problems of the whole cluster.
@@ -115,7 +116,9 @@ impl Survey {
         self.restorable_ms = times.min();
         self.visibility = Visibility::hiding(report.hidden_topics);
         let behind = report.problems.iter();
-        let behind = behind.filter(|problem| problem.is(health::VOTERS_BEHIND));
+        let behind = behind.filter(|problem| {
+            problem.is(health::VOTERS_BEHIND) || problem.is(health::CONTROLLER_DISK_FAILING)
+        });
         let ids = behind.flat_map(|problem| &problem.of);
         self.voters_behind
             .extend(ids.filter_map(|id| id.parse::<i32>().ok()));

@@ -185,15 +185,20 @@ impl Heartbeats {
 
     /// Returns the disk problems of this node and of all nodes whose session has not expired.
     pub(crate) fn disk_problems(&self, now: Instant) -> DiskProblems {
-        let own = self
-            .own_disk_problem(now)
-            .map(|disk_problem| (self.me, disk_problem));
+        let own = self.own_disk_problem(now);
+        let mut all = self.peer_disk_problems(now);
+        all.0.extend(own.map(|own| (self.me, own)));
+        all
+    }
+
+    /// Returns the disk problems of the other nodes whose session has not expired.
+    pub(crate) fn peer_disk_problems(&self, now: Instant) -> DiskProblems {
         let state = self.state.lock();
         let peers = state.peers.iter();
         let heard = peers.filter(|(_, peer)| !self.has_timed_out(&state, peer.heard_at, now));
         let others =
             heard.filter_map(|(id, peer)| Some((*id, peer.heartbeat.disk_problem.clone()?)));
-        DiskProblems(others.chain(own).collect())
+        DiskProblems(others.collect())
     }
 
     /// Whether a heartbeat from `node` was received within the session timeout.

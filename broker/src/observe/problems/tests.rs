@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_controller::decide::DiskProblem;
 use ottla_controller::record::{MetadataRecord, PartitionEpoch, PartitionRecord};
 use ottla_protocol::health::Report;
 use ottla_protocol::messages::DescribeClusterRequest;
@@ -140,17 +141,31 @@ fn voters_are_judged_only_by_what_the_leader_knows() {
         voters: vec![
             voter(1, 5_000, Some(0)),
             voter(2, 4_990, Some(200)),
-            voter(3, 5_000, Some(60_000)),
+            voter(3, 5_000, Some(4_000)),
             voter(4, 10, Some(0)),
         ],
         observers: Vec::new(),
     };
-    assert_eq!(voters_behind(&test.broker, &quorum).unwrap().of, ["3", "4"]);
+    assert_eq!(voters_behind(&quorum).unwrap().of, ["3", "4"]);
     quorum.voters[0].silent_ms = None;
-    assert_eq!(voters_behind(&test.broker, &quorum), None);
+    assert_eq!(voters_behind(&quorum), None);
     quorum.leader = None;
     let own = of_metadata(&test.broker, &quorum, test.now);
     assert_eq!(own, [health::NO_CONTROLLER.problem()]);
+}
+
+#[test]
+fn a_broker_reports_the_disks_of_dedicated_controllers() {
+    let test = TestBroker::new();
+    let full = DiskProblem {
+        metadata: true,
+        all: true,
+        ..DiskProblem::default()
+    };
+    // Node 1 is a broker and a voter, node 2 is only a voter, and node 3 has no vote.
+    let disk_problems = [1, 2, 3].map(|id| (BrokerId(id), full.clone()));
+    test.set_peer_disk_problems(DiskProblems(disk_problems.into()));
+    assert_eq!(found(&test), ["controller_disk_failing: 2"]);
 }
 
 #[test]
