@@ -155,6 +155,11 @@ impl<'a> Leader<'a> {
                 _ => break,
             }
         }
+        if self.state.index.version == 0 {
+            // Only a partition with a version is swept. Without one, the root of a failed attempt
+            // would stay if tiering were turned off before the next attempt.
+            self.commit_same_index(Vec::new()).await?;
+        }
         let start = self.view.marks.log_start_offset.0;
         let root = Root {
             generation,

@@ -14,9 +14,9 @@ use ottla_protocol::record::{RecordLimits, Records};
 use ottla_protocol::types::BrokerId;
 use ottla_replica::clock::Clock as _;
 use ottla_replica::partition::TierView;
-use ottla_storage::archive::{Name, batches, folder};
+use ottla_storage::archive::{Name, batches, folder, index_folder};
 use ottla_storage::disk::memory::Crash;
-use ottla_store::fake::{Fault, Faults};
+use ottla_store::fake::{Fault, Faults, within};
 use ottla_tier::Tier;
 
 use super::log::{Outcome, Rules};
@@ -640,4 +640,20 @@ fn a_damaged_object_gives_an_error_and_a_problem_that_names_it() {
             .records
             .is_empty()
     );
+}
+
+#[test]
+fn a_first_index_that_was_never_committed_is_deleted_after_tiering_is_turned_off() {
+    let mut run = cluster();
+    run.set_outage(Some(("put tier/", Fault::FailsAfterApplying)));
+    run.create("t", Rules::default(), &SMALL).unwrap();
+    let indexes = index_folder((run.logs[0].id, 0));
+    let has_index = |run: &Run| !within(&run.store.lock().objects, &indexes).is_empty();
+    run.run_until("the first root", has_index).unwrap();
+    run.configure(0, &[UNTIERED]);
+    run.pass(500);
+    run.set_outage(None);
+    assert!(run.states.values().all(|it| it.index.root.is_none()));
+    run.settle().unwrap();
+    assert!(!has_index(&run));
 }
