@@ -21,11 +21,13 @@ mod inherited;
 mod manifests;
 mod moves;
 mod objects;
+mod overlaps;
 mod parts;
 mod pruned;
 mod restored;
 
 pub(crate) use ottla_storage::archive::folder;
+pub(crate) use parts::within;
 pub use parts::{Cause, Hole, Object, Part, arrange};
 pub use pruned::Pruned;
 pub(crate) use restored::Restored;

@@ -8,5 +8,6 @@
 mod bases;
 mod format;
 mod inherited;
+mod overlaps;
 mod past;
 mod tiered;

@@ -35,7 +35,8 @@ impl Catalog {
     ) -> Outcome<Vec<Part>> {
         let floor = self.floors.get(&(of, generation)).copied();
         let names = self.names(of, floor.map(|floor| (generation, floor)))?;
-        Ok(arrange(of, &names, generation, floor.unwrap_or(0)..end))
+        let parts = arrange(of, &names, generation, floor.unwrap_or(0)..end);
+        self.prefer_less_compacted(of, &names, generation, parts)
     }
 
     /// Lists this branch's object names in a partition's folder, after those that it inherits. With

@@ -155,6 +155,21 @@ pub fn arrange(
     parts
 }
 
+/// Trims ascending parts to `offsets`, and so that none overlaps the one before.
+pub(crate) fn within(parts: impl Iterator<Item = Part>, offsets: &Range<i64>) -> Vec<Part> {
+    let mut next = offsets.start;
+    let trimmed = parts.filter_map(|mut part| {
+        let own = match &mut part {
+            Part::Object(object) => &mut object.offsets,
+            Part::Hole(hole) => &mut hole.offsets,
+        };
+        *own = own.start.max(next)..own.end.min(offsets.end);
+        next = next.max(own.end);
+        (own.start < own.end).then_some(part)
+    });
+    trimmed.collect()
+}
+
 fn explain(mut gap: Range<i64>, notes: &[&Name], parts: &mut Vec<Part>) {
     let mut notes = notes.iter().peekable();
     while !gap.is_empty() {

@@ -11,7 +11,6 @@ mod new_index;
 mod transactions;
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 
 use ottla_client::cluster::Cluster;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
@@ -25,7 +24,7 @@ use ottla_store::owner::{Branch, Role};
 use super::choice::Choice;
 use super::source::{Log, Source, SourceTopic};
 use crate::as_of::Archived;
-use crate::catalog::{Catalog, Floors, Object, Part};
+use crate::catalog::{Catalog, Floors, Object, Part, within};
 use crate::format::{Manifest, Topic};
 use crate::parallel::on_threads;
 use crate::settings::is_tiered;
@@ -283,21 +282,6 @@ fn object_of(of: PartitionId, entry: &Entry) -> Option<Object> {
     let mut object = Object::named(of, &entry.name.name)?;
     object.offsets = entry.offsets();
     Some(object)
-}
-
-/// Trims ascending parts to `offsets`, and so that none overlaps the one before.
-fn within(parts: impl Iterator<Item = Part>, offsets: &Range<i64>) -> Vec<Part> {
-    let mut next = offsets.start;
-    let trimmed = parts.filter_map(|mut part| {
-        let own = match &mut part {
-            Part::Object(object) => &mut object.offsets,
-            Part::Hole(hole) => &mut hole.offsets,
-        };
-        *own = own.start.max(next)..own.end.min(offsets.end);
-        next = next.max(own.end);
-        (own.start < own.end).then_some(part)
-    });
-    trimmed.collect()
 }
 
 /// Returns the cluster's branch if the store and the cluster agree that it is the only owner.

@@ -8,8 +8,7 @@ use std::collections::BTreeSet;
 use ottla_client::error::Outcome;
 
 use super::lost_tier::parts_within;
-use super::within;
-use crate::catalog::{Catalog, Part};
+use crate::catalog::{Catalog, Part, within};
 use crate::format::{Topic, batches};
 use crate::restore::source::Log;
 
