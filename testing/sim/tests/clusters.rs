@@ -177,19 +177,6 @@ fn a_rule_that_is_broken_on_purpose_shows() {
     assert!(missed.is_empty(), "not noticed: {missed:?}");
 }
 
-/// Regression seeds. The first covers a follower that waits for the flush of records that it has
-/// since truncated. The second covers a deposed leader that rejects a sequence number that its
-/// successor has reached. In the third, a follower fetches and goes down while no running broker
-/// has the newest metadata. In the fourth, leases are disabled and a deposed coordinator returns an
-/// offset that its successor has overwritten. In the fifth, a copy of a rejected ISR expansion
-/// reaches the controller after the follower is unfenced.
-#[test]
-fn seeds_that_once_failed_keep_every_promise() {
-    for seed in [2_926, 1_798_287_145_098, 91_229_451, 80, 119] {
-        cluster::run(seed, None).unwrap_or_else(|failure| panic!("{failure}"));
-    }
-}
-
 #[test]
 fn a_seed_repeats_exactly() {
     for seed in [3, 79] {
@@ -380,36 +367,6 @@ fn each_check_of_a_share_group_fails_when_its_rule_is_broken_on_purpose() {
 fn a_seed_of_a_share_group_repeats_exactly() {
     let run = || queue::run(1, None).unwrap();
     assert_eq!(run(), run());
-}
-
-/// In this seed, the clock of a partition's leader ends up more than an hour ahead of the clock of
-/// the dead-letter topic's leader, which refuses the dead letters until its clock is advanced.
-#[test]
-fn dead_letters_that_were_refused_for_their_timestamps_are_written_once_the_clock_is_corrected() {
-    queue::run(48, None).unwrap_or_else(|failure| panic!("{failure}"));
-}
-
-/// In this seed, an unclean leader copies records of an older epoch to a tier that was trimmed.
-#[test]
-fn a_trimmed_tier_forgets_the_epochs_of_its_records() {
-    tier::run(35, None).unwrap_or_else(|failure| panic!("{failure}"));
-}
-
-#[test]
-fn a_new_leader_does_not_take_the_tiers_youngest_record_for_that_of_the_log() {
-    tier::run(67, None).unwrap_or_else(|failure| panic!("{failure}"));
-}
-
-/// In this seed, a follower crashes before it has checkpointed a deletion, and then leads.
-#[test]
-fn a_log_start_that_moves_back_finds_the_epochs_of_its_records() {
-    tier::run(1_798_583_166_050, None).unwrap_or_else(|failure| panic!("{failure}"));
-}
-
-/// In this seed, a leader with a full disk does not learn that it has been replaced.
-#[test]
-fn a_replaced_leader_begins_no_new_generation() {
-    tier::run(1_798_831_182_003, None).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 #[test]

@@ -5,6 +5,8 @@
 //! applies to another broker's query for the lag of its groups ([`leaders`]).
 
 mod in_tier;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 

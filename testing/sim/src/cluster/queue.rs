@@ -10,6 +10,8 @@ mod coordinator;
 mod log;
 mod lost_tail;
 mod oracle;
+#[cfg(test)]
+mod scripts;
 mod session;
 mod worker;
 
@@ -168,6 +170,15 @@ struct Queue<'a> {
 
 /// Runs the simulation for one seed to completion.
 pub fn run(seed: u64, defect: Option<Defect>) -> Result<Counts, Failure> {
+    let mut world = new_world(seed, defect);
+    let counts = Queue::begin(&mut world, Settings::of(seed)).and_then(Queue::simulate);
+    counts.map_err(|violation| Failure {
+        violation,
+        history: world.history,
+    })
+}
+
+fn new_world(seed: u64, defect: Option<Defect>) -> World {
     let mut world = World::with_plan(seed, defect, |plan| {
         *plan = plan.clone().for_operations(plan.brokers);
         plan.topics = plan.topics.min(2);
@@ -183,11 +194,7 @@ pub fn run(seed: u64, defect: Option<Defect>) -> Result<Counts, Failure> {
         let config = config(machine.id.0, brokers, journal_bytes(seed), &BROKER_SETTINGS);
         *machine = Machine::new(machine.id, config, &world.clock, world.rng.random());
     }
-    let counts = Queue::begin(&mut world, Settings::of(seed)).and_then(Queue::simulate);
-    counts.map_err(|violation| Failure {
-        violation,
-        history: world.history,
-    })
+    world
 }
 
 impl Queue<'_> {

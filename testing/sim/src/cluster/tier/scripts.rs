@@ -11,7 +11,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::health::{self, Kind};
 use ottla_protocol::messages as api;
 use ottla_protocol::record::{RecordLimits, Records};
-use ottla_protocol::types::BrokerId;
+use ottla_protocol::types::{BrokerId, Offset};
 use ottla_replica::clock::Clock as _;
 use ottla_replica::partition::TierView;
 use ottla_storage::archive::{Name, batches, folder, index_folder};
@@ -656,4 +656,101 @@ fn a_first_index_that_was_never_committed_is_deleted_after_tiering_is_turned_off
     assert!(run.states.values().all(|it| it.index.root.is_none()));
     run.settle().unwrap();
     assert!(!has_index(&run));
+}
+
+#[test]
+fn a_trimmed_tier_takes_records_of_an_older_leader_epoch_from_an_unclean_leader() {
+    let rules = Rules {
+        is_unclean: true,
+        ..Rules::default()
+    };
+    let mut run = with_topic(rules, &[]);
+    let first_epoch = run.logs[0].epoch;
+    let first = run.leader_at();
+    let replicas = &run.world.known["t"][0].replicas;
+    let mut positions = replicas.iter().map(|id| id.0 as usize - 1);
+    let second = positions.find(|at| *at != first).unwrap();
+    let hand_over = |run: &mut Run, from: usize, to: usize| {
+        run.stop(from, WAIT_MAX);
+        run.world.machines[to].off_until = Duration::ZERO;
+        run.run_until("the election", |run| run.leader_at() == to)
+            .unwrap();
+    };
+    // Only the first leader has the records of the first epoch.
+    run.set_outage(Some(("put topics/", Fault::Fails)));
+    run.stop(second, WAIT_MAX);
+    let is_alone = |run: &Run| run.world.known["t"][0].isr.len() == 1;
+    run.run_until("the smaller ISR", is_alone).unwrap();
+    run.write(0, 4_000);
+    let first_end = run.logs[0].bounds.end;
+
+    hand_over(&mut run, first, second);
+    run.set_outage(None);
+    run.writers.push(Writer::new(vec![0], None));
+    run.run_until("a record", |run| run.logs[0].bounds.end > 0)
+        .unwrap();
+    run.retire_writers().unwrap();
+    let trimmed_to = run.logs[0].bounds.end;
+    assert!(trimmed_to < first_end);
+    run.run_until("the upload", |run| run.logs[0].tiered_to == trimmed_to)
+        .unwrap();
+    assert!(run.states["t"].index.last_epoch > Some(first_epoch));
+    run.answer(Query::DeleteBefore(trimmed_to));
+    run.run_until("the trim", |run| !run.states["t"].has_records())
+        .unwrap();
+
+    hand_over(&mut run, second, first);
+    run.run_until("the upload", |run| run.logs[0].tiered_to > trimmed_to)
+        .unwrap();
+    run.pass(1_000);
+    assert_eq!(run.states["t"].index.last_epoch, Some(first_epoch));
+    assert_eq!(run.logs[0].bounds.end, first_end);
+    run.read_all().unwrap();
+}
+
+#[test]
+fn a_leader_that_was_replaced_unnoticed_begins_no_new_generation() {
+    let mut run = with_topic(Rules::default(), &[]);
+    let (old_leader, old_epoch) = (run.logs[0].leader, run.logs[0].epoch);
+    let failing = Faults {
+        outage: Some(("", Fault::Fails)),
+        ..no_faults()
+    };
+    let handle = old_leader.to_string();
+    run.store.lock().faults_of.insert(handle, failing);
+    run.write(0, 1_000);
+    let old_end = run.logs[0].bounds.end;
+    run.world.isolate(run.leader_at());
+    run.run_until("a new leader", |run| run.logs[0].epoch > old_epoch)
+        .unwrap();
+    run.writers.push(Writer::new(vec![0], None));
+    run.run_until("the upload", |run| run.logs[0].tiered_to > old_end)
+        .unwrap();
+    run.retire_writers().unwrap();
+    let old = replica(&run.world, old_leader, &run.logs[0]).unwrap();
+    let view = old.tier_view().unwrap();
+    assert!(view.is_leader && view.copy_from().0 < old_end);
+    run.store.lock().faults_of.clear();
+    run.pass(2 * TIMEOUT_MS);
+    let objects = run.objects();
+    assert!(objects.iter().all(|it| it.generation == 0), "{objects:?}");
+}
+
+/// This tests the oracle, which skips its checks while no running broker has the newest metadata.
+#[test]
+fn a_follower_that_fetches_and_stops_while_the_checks_are_skipped_counts_as_a_copy() {
+    let mut run = with_topic(Rules::default(), &[]);
+    let noted = std::mem::replace(&mut run.world.noted, Offset(i64::MAX));
+    run.write(0, 500);
+    assert!(run.logs[0].bounds.end > 0);
+    let leader = run.leader_at();
+    for follower in (0..3).filter(|at| *at != leader) {
+        run.stop(follower, WAIT_MAX);
+    }
+    run.world.noted = noted;
+    run.world.check_isrs().unwrap();
+    assert_eq!(
+        run.world.committed[&run.logs[0].id].0,
+        run.logs[0].bounds.end
+    );
 }
