@@ -556,6 +556,7 @@ fn remove_folders(applier: &MetadataApplier, place: &LogDir, names: &[TopicParti
     if !place.is_online() {
         return;
     }
+    checkpoints::forget(place, names);
     let folders = Vec::from_iter(names.iter().map(layout::partition_dir));
     let mut renamed = Vec::new();
     let result = place.journal.release_folders(&folders).and_then(|()| {

@@ -1,7 +1,7 @@
 //! Writes a log directory's checkpoint files, from which the next startup reads each log's recovery
 //! point, log start offset, cleaner offset and high watermark.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io;
 use std::sync::Arc;
@@ -110,6 +110,46 @@ pub(crate) fn copy_entries(dir: &LogDir, renames: &[Rename]) -> Result<(), Check
         if offsets != before {
             dir.write_offsets(file, &offsets)?;
         }
+    }
+    Ok(())
+}
+
+/// Removes the entries of logs that give up their names. It is needed only below the feature level
+/// that ties entries to topic ids: there a crash would apply them to the next logs of those names.
+pub(crate) fn forget<'a>(dir: &LogDir, names: impl IntoIterator<Item = &'a TopicPartition>) {
+    if dir.broker_epoch.get().is_some() {
+        return;
+    }
+    let names = BTreeSet::from_iter(names);
+    if names.is_empty() {
+        return;
+    }
+    let mut digests = dir.checkpointing.lock();
+    digests.clear();
+    for file in [
+        checkpoint::RECOVERY_POINTS,
+        checkpoint::CLEANER_OFFSETS,
+        checkpoint::HIGH_WATERMARKS,
+    ] {
+        if let Err(error) = remove_entries(dir, file, &names) {
+            tracing::warn!(
+                log_dir = %dir.path, %error,
+                "could not remove the checkpoint entries of deleted logs"
+            );
+        }
+    }
+}
+
+fn remove_entries(
+    dir: &LogDir,
+    file: &str,
+    names: &BTreeSet<&TopicPartition>,
+) -> Result<(), CheckpointError> {
+    let mut offsets = checkpoint::read_offsets(&*dir.disk, file)?.unwrap_or_default();
+    let count = offsets.len();
+    offsets.retain(|name, _| !names.contains(name));
+    if offsets.len() < count {
+        dir.write_offsets(file, &offsets)?;
     }
     Ok(())
 }

@@ -849,6 +849,7 @@ fn classify_folders(
     let mut folders = Vec::new();
     let mut futures = Vec::new();
     let mut renames = Vec::new();
+    let mut strays = Vec::new();
     for entry in disk.list("").map_err(RecoveryError::List)? {
         if !entry.is_dir {
             continue;
@@ -859,12 +860,19 @@ fn classify_folders(
                 match current_name(applier, image, &**disk, &name, &entry.name) {
                     Some(current) if current == name => folders.push(name),
                     Some(current) => renames.push((name, current)),
-                    None => assignments::set_aside(applier, dir, &entry.name),
+                    None => strays.push(name),
                 }
             }
             DirName::Future => futures.push(entry.name),
             DirName::Stray | DirName::Other => applier.strays.found(dir, &entry.name),
         }
+    }
+    let deleted = strays
+        .iter()
+        .filter(|name| is_of_deleted_topic(image, &**disk, name));
+    crate::checkpoints::forget(dir, deleted);
+    for name in &strays {
+        assignments::set_aside(applier, dir, &layout::partition_dir(name));
     }
     // A second folder of the same replica is a copy that somebody has made.
     let mut taken = BTreeSet::from_iter(folders.iter().cloned());
@@ -872,6 +880,12 @@ fn classify_folders(
         assignments::set_aside(applier, dir, &layout::partition_dir(&copy));
     }
     Ok((folders, futures, renames))
+}
+
+/// Whether the metadata records the deletion of the topic whose id is in this partition's folder.
+fn is_of_deleted_topic(image: &MetadataImage, disk: &dyn Disk, name: &TopicPartition) -> bool {
+    let id = layout::read_partition_metadata(disk, &layout::partition_dir(name));
+    matches!(id, Ok(Some(id)) if image.removals.is_deleted(id))
 }
 
 /// Returns the name that the log in folder `dir` has now, if it is a replica of this broker. The

@@ -2,18 +2,21 @@
 //! after a topic was deleted and created again.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use ottla_controller::MetadataRecord;
+use ottla_controller::version::OTTLA_VERSION;
+use ottla_controller::{MetadataImage, MetadataRecord};
 use ottla_protocol::batch::{BatchBuilder, RecordBatchView};
 use ottla_protocol::record::{RecordLimits, Records};
 use ottla_protocol::types::{Offset, TopicId};
 use ottla_replica::clock::Times;
 use ottla_replica::flusher::Job;
-use ottla_replica::shutdown;
+use ottla_replica::{shutdown, testing};
 use ottla_storage::disk::memory::{Crash, MemoryDisk};
 use ottla_storage::disk::{Disk as _, RecordData, parent, read_file, write_file_atomically};
 use ottla_storage::journal::FILES;
 use ottla_storage::layout::{self, CLEAN_SHUTDOWN};
+use uuid::Uuid;
 
 use crate::handlers::testing::TestBroker;
 
@@ -281,6 +284,65 @@ fn the_checkpoints_of_an_earlier_topic_do_not_apply_to_the_new_one() {
         let marks = test.partition("t", 0).checkpoint_marks().unwrap();
         assert_eq!(marks.compacted_to, Offset::ZERO);
         assert_eq!(strays(&test), [""; 0]);
+    }
+}
+
+/// Returns a broker at feature level 1 whose checkpoints have entries of `t`, but no topic ids.
+fn checkpointed_at_level_1() -> TestBroker {
+    let mut image = MetadataImage::clone(&TestBroker::new().image());
+    image.apply(&MetadataRecord::Feature {
+        name: OTTLA_VERSION.into(),
+        level: 1,
+        epoch: 0,
+    });
+    let test = TestBroker::recovered(&testing::disks(1), Arc::new(image));
+    create(&test);
+    put(&test, 0..10, 1);
+    put(&test, 0..10, 2);
+    compact(&test);
+    roll(&test);
+    test.write_checkpoints();
+    let files = files_below(&test.disk, "");
+    assert!(files["cleaner-offset-checkpoint"].ends_with(b"t 0 20\n"));
+    assert!(!files.keys().any(|path| path.ends_with(".ids")));
+    test
+}
+
+/// Stops the broker, replaces `t` with a new topic of that name, and starts the broker.
+fn recreate_while_down(test: &TestBroker, old: &MetadataImage) -> TestBroker {
+    let old = old.topics.by_name("t").unwrap();
+    let topic_id = TopicId(Uuid::from_u128(99));
+    let name = Arc::clone(&old.name);
+    let mut image = MetadataImage::clone(&test.image());
+    if image.topics.by_id(old.id).is_some() {
+        image.apply(&MetadataRecord::RemoveTopic { topic_id: old.id });
+    }
+    image.apply(&MetadataRecord::Topic { topic_id, name });
+    image.apply(&old.partitions[0].clone().into_record(topic_id, 0));
+    test.disk.crash(Crash::Process);
+    TestBroker::recovered(&test.disks, Arc::new(image))
+}
+
+#[test]
+fn at_level_1_the_checkpoints_of_an_earlier_topic_do_not_apply_to_the_new_one() {
+    for case in ["running", "down for the creation", "down for both"] {
+        let mut test = checkpointed_at_level_1();
+        let old = test.image();
+        if case == "down for the creation" {
+            let topic_id = TopicId(test.topic_id("t"));
+            test.apply_records(&[MetadataRecord::RemoveTopic { topic_id }]);
+        }
+        if case == "running" {
+            recreate(&test);
+        } else {
+            test = recreate_while_down(&test, &old);
+        }
+        put(&test, 0..5, 3);
+        let test = restart(test, Crash::Process, |_| {});
+        assert_eq!(records(&test), all(0..5, 3), "{case}");
+        let marks = test.partition("t", 0).checkpoint_marks().unwrap();
+        assert_eq!(marks.compacted_to, Offset::ZERO, "{case}");
+        assert_eq!(test.replicas.incidents(), [], "{case}");
     }
 }
 

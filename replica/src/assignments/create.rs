@@ -14,6 +14,7 @@ use ottla_storage::layout;
 use ottla_storage::log::{Log, LogConfig, LogError};
 
 use super::{MetadataApplier, PlacedLog, log_config, new_log, set_aside};
+use crate::checkpoints;
 use crate::log_dirs::{DirAssignment, LogDir};
 
 /// One directory's part of a topic creation. It checks `all` names for stray folders and creates
@@ -150,6 +151,8 @@ impl CreateTask {
     }
 
     fn carry_out(self, applier: &MetadataApplier, place: &LogDir) -> Vec<Result<Log, LogError>> {
+        // A partition that has moved to another directory has left its entries here.
+        checkpoints::forget(place, &self.all);
         for name in &self.all {
             let dir = layout::partition_dir(name);
             if place.disk.exists(&dir).unwrap_or(false) {

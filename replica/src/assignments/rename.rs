@@ -211,5 +211,7 @@ pub(crate) fn folders(dir: &LogDir, renames: &[Rename]) -> io::Result<()> {
         }
         dir.disk_queue.step();
     }
-    dir.disk.sync_dir("")
+    dir.disk.sync_dir("")?;
+    checkpoints::forget(dir, renames.iter().map(|(from, _)| from));
+    Ok(())
 }
