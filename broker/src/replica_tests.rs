@@ -4,6 +4,7 @@ mod assignments;
 mod base_offsets;
 mod compacted_offsets;
 mod failures;
+mod first_batches;
 mod journal;
 mod leftovers;
 mod maintenance;

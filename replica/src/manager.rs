@@ -142,7 +142,7 @@ impl ReplicaManager {
         dir_failures.watch();
         let is_rack_aware = config.replication.is_rack_aware;
         let partition_context =
-            PartitionContext::new(&seams.lease, &seams.clock, &hold, is_rack_aware);
+            PartitionContext::new(&seams.lease, &seams.clock, &hold, &metadata, is_rack_aware);
         let isr_changes = IsrChanges::new(&partitions, &partition_context, &metadata, &live_config);
         Arc::new(ReplicaManager {
             isr_changes: Arc::new(isr_changes),

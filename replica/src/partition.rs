@@ -20,6 +20,7 @@ mod damage;
 mod deleting;
 mod divergence;
 mod fetch_clock;
+mod first_batch;
 mod following;
 mod guarded_log;
 mod history;
@@ -65,9 +66,11 @@ use crate::hold::Hold;
 use crate::key_order::KeyOrder;
 use crate::lease::Lease;
 use crate::log_dirs::{DirAssignment, LogDir, NoSpace};
+use crate::metadata::MetadataCache;
 use crate::purgatory::{ProduceWait, Waiter, Watches, wake_fetches};
 use crate::sync::{AtomicBool, AtomicU8, AtomicU64, Mutex, MutexGuard};
 use chores::{Chores, Listing};
+use first_batch::FirstBatches;
 use isr_check::IsrCheckList;
 use moving::Moving;
 use refused::Refused;
@@ -122,6 +125,8 @@ pub enum PartitionError {
     Unchecked(String),
     #[error("the log grew too much while the keys of the batch were checked; try again")]
     Overtaken,
+    #[error("an earlier batch of the producer may be missing; send the oldest batch again")]
+    EarlierBatchAwaited,
     #[error(
         "the topic is a mirror (see its ottla.mirror.of) and takes no records from producers: \
          write to its source, promote it with `ottla link promote`, or let its restore finish"
@@ -196,6 +201,7 @@ pub struct PartitionContext {
     clock: Arc<dyn Clock>,
     hold: Arc<Hold>,
     key_order: KeyOrder,
+    first_batches: FirstBatches,
     /// Whether followers serve consumers, and so need every new high watermark at once.
     is_rack_aware: bool,
     pub(crate) isr_check: IsrCheckList,
@@ -213,6 +219,7 @@ impl PartitionContext {
         lease: &Arc<Lease>,
         clock: &Arc<dyn Clock>,
         hold: &Arc<Hold>,
+        metadata: &Arc<MetadataCache>,
         is_rack_aware: bool,
     ) -> Arc<PartitionContext> {
         Arc::new(PartitionContext {
@@ -220,6 +227,7 @@ impl PartitionContext {
             clock: Arc::clone(clock),
             hold: Arc::clone(hold),
             key_order: KeyOrder::default(),
+            first_batches: FirstBatches::new(metadata),
             is_rack_aware,
             isr_check: IsrCheckList::default(),
             chores: Chores::default(),

@@ -120,6 +120,7 @@ use producers::idle::IdleProducers;
 use segment::Segment;
 use tail::Tail;
 use unwritten::UnwrittenFirsts;
+pub use unwritten::is_later_sequence;
 use zeros::Zeros;
 
 /// How much log validation a client's batch gets before it is appended.

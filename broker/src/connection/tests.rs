@@ -537,17 +537,6 @@ fn an_idempotent_producer_gets_the_first_offset_of_a_batch_it_repeats() {
 }
 
 #[test]
-fn on_an_empty_partition_a_producer_begins_with_sequence_zero() {
-    let mut wire = wire("memory");
-    let from = |id, sequence| batch(&["a"]).producer(ProducerId(id), 0, sequence);
-    assert_eq!(wire.produce(0, &from(7, 1)).0, 45);
-    assert_eq!(wire.produce(0, &from(8, 0)), (0, 0));
-    assert_eq!(wire.produce(0, &from(7, 2)).0, 45, "it is still behind");
-    assert_eq!(wire.produce(0, &from(7, 0)), (0, 1));
-    assert_eq!(wire.produce(0, &from(9, 5)), (0, 2), "it may have expired");
-}
-
-#[test]
 fn producer_ids_are_handed_out_once() {
     let mut wire = wire("memory");
     let mut ids = Vec::new();

@@ -25,6 +25,10 @@ impl RemovalsImage {
         self.topics.contains(&topic_id)
     }
 
+    pub fn has_deleted_topics(&self) -> bool {
+        !self.topics.is_empty()
+    }
+
     /// Returns the leader epoch that began when the broker's replica of this partition was last
     /// removed.
     pub fn removed_at(

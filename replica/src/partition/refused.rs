@@ -10,15 +10,14 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use ottla_protocol::batch::BatchHeader;
-use ottla_protocol::types::Offset;
 use ottla_storage::lazy::Lazy;
-use ottla_storage::log::{AppendError, Origin, ProducerError};
+use ottla_storage::log::{AppendError, ProducerError};
 
-use super::{Inner, Partition, PartitionError};
+use super::PartitionError;
 use crate::sync::{AtomicBool, Mutex};
 
 /// The maximum number of producers whose rejected batch is remembered. The log has the same limit.
-const PRODUCERS_MAX: usize = 10_000;
+pub(super) const PRODUCERS_MAX: usize = 10_000;
 
 /// Whether clients retry the same sequence number after this error. They split a batch that is too
 /// large, and drop invalid records.
@@ -54,26 +53,6 @@ pub(super) fn check_first_sequence(header: &BatchHeader) -> Result<(), Partition
         return Err(AppendError::Producer(error).into());
     }
     Ok(())
-}
-
-impl Partition {
-    /// Requires sequence 0 in a log that has never had a record, since no producer can have expired
-    /// from it.
-    pub(super) fn check_first_batch(
-        &self,
-        inner: &Inner,
-        origin: Origin,
-        header: &BatchHeader,
-    ) -> Result<(), PartitionError> {
-        let is_first = origin.is_client()
-            && inner.log()?.log_end_offset() == Offset::ZERO
-            && !self.has_predecessor;
-        if is_first {
-            check_first_sequence(header)
-        } else {
-            Ok(())
-        }
-    }
 }
 
 #[derive(Default)]

@@ -79,7 +79,7 @@ pub(super) fn open(
         policy: flush_policy(&topic, config),
         config: topic,
         has_predecessor: false,
-        context: PartitionContext::new(&Arc::default(), &clock, &hold, false),
+        context: PartitionContext::new(&Arc::default(), &clock, &hold, &metadata, false),
     })
 }
 

@@ -347,7 +347,9 @@ impl Partition {
     ) -> Result<(bool, ottla_storage::log::Appended), PartitionError> {
         let by_all = inner.may_append(at.origin, &batch, wait)?;
         let by_all = self.check_lease(inner, by_all, now)?;
-        self.check_first_batch(inner, at.origin, batch.header())?;
+        if at.origin.is_client() {
+            self.check_first_batch(inner, batch.header(), now)?;
+        }
         let appended = inner.log_mut()?.append(batch, at);
         let done = appended.map_err(|error| self.not_written(inner, error, effects))?;
         Ok((by_all, done))

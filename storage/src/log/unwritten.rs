@@ -31,7 +31,8 @@ impl UnwrittenFirsts {
         let epoch = header.producer_epoch;
         let is_noted = || {
             self.first.get(&id.0).is_some_and(|&(noted, sequence)| {
-                noted > epoch || (noted == epoch && !is_after(sequence, header.base_sequence))
+                noted > epoch
+                    || (noted == epoch && !is_later_sequence(sequence, header.base_sequence))
             })
         };
         // The producer state already enforces the next sequence of a known producer.
@@ -55,7 +56,8 @@ impl UnwrittenFirsts {
         }
         match self.first.get(&header.producer_id.0) {
             Some(&(epoch, sequence))
-                if epoch == header.producer_epoch && is_after(header.base_sequence, sequence) =>
+                if epoch == header.producer_epoch
+                    && is_later_sequence(header.base_sequence, sequence) =>
             {
                 let got = header.base_sequence;
                 let last = sequence.wrapping_sub(1);
@@ -78,7 +80,7 @@ impl UnwrittenFirsts {
 }
 
 /// Whether `sequence` comes later than `other`, where 0 follows `i32::MAX`.
-fn is_after(sequence: i32, other: i32) -> bool {
+pub fn is_later_sequence(sequence: i32, other: i32) -> bool {
     (1..1 << 30).contains(&(sequence.wrapping_sub(other) & i32::MAX))
 }
 

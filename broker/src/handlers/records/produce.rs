@@ -21,7 +21,7 @@ use std::time::Instant;
 use arc_swap::Guard;
 use bytes::{Buf, BytesMut};
 use ottla_config::ListenerName;
-use ottla_protocol::batch::{BatchError, RecordBatch};
+use ottla_protocol::batch::{BatchError, BatchHeader, RecordBatch};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::leader_hint::CurrentLeader;
 use ottla_protocol::mirror::MIRROR_ACKS;
@@ -245,7 +245,13 @@ fn append_all(
                         waits,
                     )
                 }
-                Err((error, leader)) => Outcome::not_hosted(ctx, asked.index, error, leader),
+                Err((error, leader)) => {
+                    if let Some(header) = records.header(asked) {
+                        let replicas = &ctx.broker.replicas;
+                        replicas.note_not_hosted(&key, asked.index, &header, ctx.now);
+                    }
+                    Outcome::not_hosted(ctx, asked.index, error, leader)
+                }
             };
             produce.partitions.push(outcome);
         }
@@ -268,6 +274,13 @@ struct Records {
 }
 
 impl Records {
+    /// Returns the unverified header of a batch that has not been taken.
+    fn header(&self, asked: &ProducePartition) -> Option<BatchHeader> {
+        let range = asked.records()?;
+        let start = range.start.checked_sub(self.consumed)?;
+        BatchHeader::parse(self.body.get(start..start + range.len())?).ok()
+    }
+
     fn take(
         &mut self,
         asked: &ProducePartition,
