@@ -132,6 +132,25 @@ impl Topics<'_> {
             .takes_more()
             .or_else(|error| if has_others() { Ok(()) } else { Err(error) })
     }
+
+    /// If a disk of this broker ignores case, returns the topic whose folders a new topic `name`
+    /// would need. `pending` are the other topics that the same request creates.
+    pub fn same_but_for_case<'n>(
+        &self,
+        name: &str,
+        pending: impl IntoIterator<Item = &'n Arc<str>>,
+    ) -> Option<Arc<str>> {
+        if !self.log_dirs.iter().any(|dir| dir.ignores_case()) {
+            return None;
+        }
+        let image = self.metadata.image();
+        if image.topics.by_name(name).is_some() {
+            return None;
+        }
+        let existing = image.topics.iter().map(|topic| Arc::clone(&topic.name));
+        let mut names = existing.chain(pending.into_iter().cloned());
+        names.find(|other| other.eq_ignore_ascii_case(name))
+    }
 }
 
 /// Capability bundle for topic and broker configuration: DescribeConfigs, AlterConfigs,

@@ -5,6 +5,7 @@ mod base_offsets;
 mod compacted_offsets;
 mod failures;
 mod first_batches;
+mod ignored_case;
 mod journal;
 mod leftovers;
 mod maintenance;

@@ -453,8 +453,12 @@ pub fn new_log(
         source: std::io::Error::other(error),
     })?;
     let dir = layout::partition_dir(name);
+    let _naming = place.lock_folder_names();
+    if let Err(source) = place.check_folder_name(&dir) {
+        return Err(LogError::Io { path: dir, source });
+    }
     let mut log = Log::create(Arc::clone(&place.disk), &dir, topic_id, config)?;
-    if is_replicated || applier.log_dirs.are_several() {
+    if is_replicated || applier.log_dirs.are_several() || place.ignores_case() {
         log.create_now()?;
     }
     Ok(log)
@@ -560,9 +564,11 @@ fn remove_folders(applier: &MetadataApplier, place: &LogDir, names: &[TopicParti
     let folders = Vec::from_iter(names.iter().map(layout::partition_dir));
     let mut renamed = Vec::new();
     let result = place.journal.release_folders(&folders).and_then(|()| {
+        let _naming = place.lock_folder_names();
+        let folder_names = place.folder_names()?;
         for (name, folder) in names.iter().zip(&folders) {
             place.disk_queue.step();
-            if !disk.exists(folder).unwrap_or(true) {
+            if folder_names.check(folder).is_err() || !disk.exists(folder).unwrap_or(true) {
                 continue;
             }
             let path = layout::deleted_dir(name, Uuid::from_u128(applier.rng.lock().random()));
@@ -594,6 +600,9 @@ fn rename_folder(place: &LogDir, from: &str, to: &str) -> std::io::Result<()> {
 
 /// Renames a folder that belongs to no known partition to a stray name, which is never opened.
 pub fn set_aside(applier: &MetadataApplier, place: &LogDir, dir: &str) {
+    if let Err(error) = place.check_folder_name(dir) {
+        return tracing::debug!(dir, %error, "left a folder that may belong to another topic");
+    }
     let unique = Uuid::from_u128(applier.rng.lock().random());
     let path = layout::stray_dir(dir, unique);
     match rename_folder(place, dir, &path) {

@@ -8,6 +8,7 @@
 
 mod disk_queue;
 mod flag;
+mod folder_names;
 mod hang;
 mod space;
 mod task;
@@ -34,6 +35,8 @@ use crate::incidents::Incidents;
 use crate::sync;
 use disk_queue::{DiskTaskQueue, Late};
 pub(crate) use flag::Flag;
+use folder_names::CaseRules;
+pub(crate) use folder_names::FolderNames;
 use hang::{DiskPermit, StallDetector};
 use space::Space;
 pub use space::{DiskSpace, NoSpace};
@@ -54,6 +57,7 @@ pub struct LogDir {
     pub path: Arc<str>,
     pub id: DirectoryId,
     pub disk: Arc<dyn Disk>,
+    case: CaseRules,
     pub journal: Arc<Journal>,
     pub(crate) recent_times: RecentTimes,
     /// The budget for data that has not reached the disk yet.
@@ -115,6 +119,7 @@ impl LogDir {
             journal: Arc::new(Journal::new(Arc::clone(&disk))),
             recent_times: RecentTimes::new(Arc::clone(&disk)),
             disk,
+            case: CaseRules::default(),
             dirty: Arc::default(),
             log_starts: Mutex::default(),
             pinned_log_starts: Mutex::default(),

@@ -206,6 +206,7 @@ impl Move<'_> {
         if self.task.cleaner.is_compacting(self.partition) {
             return Err(MoveError::Later);
         }
+        self.check_folder_name(&to)?;
         let folder = layout::future_dir(&self.name, self.unique());
         let moved = self.copy_and_swap(&to, &folder);
         // On shutdown the folder is kept, so that the next startup resumes the move.
@@ -215,6 +216,12 @@ impl Move<'_> {
             self.task.flush.remove_dir(&to.disk, folder);
         }
         moved.map(|()| to)
+    }
+
+    fn check_folder_name(&self, to: &LogDir) -> Result<(), MoveError> {
+        let what = "the folder's name is not available";
+        let checked = to.check_folder_name(&layout::partition_dir(&self.name));
+        checked.map_err(|source| MoveError::Io { what, source })
     }
 
     fn copy_and_swap(&mut self, to: &Arc<LogDir>, folder: &str) -> Result<(), MoveError> {
@@ -346,6 +353,8 @@ impl Move<'_> {
 
     fn rename(&self, to: &LogDir, folder: &str) -> Result<(), MoveError> {
         let io = |what| move |source| MoveError::Io { what, source };
+        let _naming = to.lock_folder_names();
+        self.check_folder_name(to)?;
         let from = self.partition.log_dir();
         let dir = layout::partition_dir(&self.name);
         // The copy lacks what a repair has quarantined, and only an operator removes that.

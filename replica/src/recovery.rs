@@ -33,7 +33,7 @@ use parking_lot::Mutex;
 use crate::assignments::{self, MetadataApplier, PlacedLog, rename};
 use crate::leftovers::{self, CheckpointIds};
 use crate::listener::PartitionListener;
-use crate::log_dirs::{DirAssignment, LogDir, LogDirs, Rename, is_device_error};
+use crate::log_dirs::{DirAssignment, FolderNames, LogDir, LogDirs, Rename, is_device_error};
 use crate::manager::ReplicaManager;
 use crate::partition::map::HostedTopic;
 use crate::partition::{Assignment, Partition, truncating};
@@ -112,6 +112,7 @@ struct Checkpoints {
     replayed: Replayed,
     /// The files of the logs, if a clean shutdown has listed them.
     listing: Option<Listing>,
+    folder_names: FolderNames,
     /// Whether the whole directory was synced during this startup.
     synced: bool,
     recovery_points: PartitionOffsets,
@@ -379,6 +380,9 @@ impl Recovery {
             }
         };
         let files = &self.checkpoints[number];
+        if let Err(source) = files.folder_names.check(&dir) {
+            return Err(LogError::Io { path: dir, source });
+        }
         let of = |offsets: &PartitionOffsets| offsets.get(&name).copied();
         let open = OpenLog {
             recovery_point: of(&files.recovery_points).unwrap_or(Offset::ZERO),
@@ -546,6 +550,7 @@ fn scan_dir(
     let disk = &*dir.disk;
     let evidence =
         DirEvidence::read(last_run, &applier.metadata.image(), dir).map_err(RecoveryError::List)?;
+    dir.probe_case().map_err(RecoveryError::List)?;
     let listing = Listing::read(disk);
     let ids = CheckpointIds::read(dir, last_run);
     let clean = layout::take_clean_shutdown(disk)?;
@@ -586,6 +591,7 @@ fn scan_dir(
         evidence,
         replayed,
         listing,
+        folder_names: dir.folder_names().map_err(RecoveryError::List)?,
         synced,
         recovery_points: own(checkpoint::RECOVERY_POINTS),
         log_starts,

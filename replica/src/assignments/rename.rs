@@ -140,17 +140,20 @@ fn reopen(
         closed.push((result, trust));
         dir.disk_queue.step();
     }
-    let renamed = folders(dir, &renames);
+    let renamed = folders(dir, &renames).and_then(|()| dir.folder_names());
     let open = |(replica, (closed, trust)): (&Replica, (Closed, Trust))| {
         dir.disk_queue.step();
         let name = new_name(replica);
         closed.unwrap_or_else(|| Err(failure(&name, "it was moving to another log directory")))?;
-        if let Err(error) = &renamed {
-            return Err(failure(&name, &error.to_string()));
-        }
+        let folder = layout::partition_dir(&name);
+        let folder_names = renamed
+            .as_ref()
+            .map_err(|error| failure(&name, &error.to_string()))?;
+        folder_names
+            .check(&folder)
+            .map_err(|error| failure(&name, &error.to_string()))?;
         let marks = replica.former.checkpoint_marks();
         let marks = marks.ok_or_else(|| failure(&name, "it was offline"))?;
-        let folder = layout::partition_dir(&name);
         let mut config = replica.config.clone();
         let assigned = replica.topic.partition(replica.former.index);
         config.has_tier = assigned.is_some_and(|assigned| assigned.tier.is_some());
@@ -194,7 +197,8 @@ fn failure(name: &TopicPartition, why: &str) -> LogError {
 }
 
 /// Renames the folders of closed logs durably. Their checkpoint entries are copied first, and the
-/// new log start offsets stay pinned until [`log_starts::unpin`].
+/// new log start offsets stay pinned until [`log_starts::unpin`]. A folder keeps its name if the
+/// disk ignores case and another topic has the new one.
 pub(crate) fn folders(dir: &LogDir, renames: &[Rename]) -> io::Result<()> {
     if renames.is_empty() {
         return Ok(());
@@ -205,12 +209,17 @@ pub(crate) fn folders(dir: &LogDir, renames: &[Rename]) -> io::Result<()> {
     }
     let former = Vec::from_iter(renames.iter().map(|(from, _)| layout::partition_dir(from)));
     dir.journal.release_folders(&former)?;
+    let naming = dir.lock_folder_names();
+    let mut names = dir.folder_names()?;
     for (from, (_, to)) in former.iter().zip(renames) {
-        if dir.disk.exists(from)? {
-            dir.disk.rename(from, &layout::partition_dir(to))?;
+        let to = layout::partition_dir(to);
+        if names.check(from).is_ok() && names.check(&to).is_ok() && dir.disk.exists(from)? {
+            dir.disk.rename(from, &to)?;
+            names.renamed(from, &to);
         }
         dir.disk_queue.step();
     }
+    drop(naming);
     dir.disk.sync_dir("")?;
     checkpoints::forget(dir, renames.iter().map(|(from, _)| from));
     Ok(())

@@ -184,6 +184,11 @@ impl MemoryDisk {
         self.shared.state.lock().faults.read_only = read_only;
     }
 
+    /// While set, names keep their case but lookups ignore it, as on macOS by default.
+    pub fn set_ignores_case(&self, ignores_case: bool) {
+        self.shared.state.lock().tree.ignores_case = ignores_case;
+    }
+
     /// Simulates a stalled disk: while set, syncs of files and directories block.
     pub fn set_hanging(&self, hangs: bool) {
         *self.shared.hangs.lock() = hangs;

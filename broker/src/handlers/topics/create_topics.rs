@@ -15,6 +15,7 @@ use ottla_controller::command::{
     AttachTopic, CreateTopicError, CreateTopics, CreatedTopic, NewTopic,
 };
 use ottla_controller::{Command, CommandReply};
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use ottla_protocol::messages::create_topics_response::{
     CreatableTopicConfigs, CreatableTopicResult,
@@ -47,13 +48,14 @@ pub fn handle(
     let mut rejected = BTreeMap::new();
     let mut accepted = Vec::new();
     let mut attachment = None;
-    let undelete = undelete_command(&request);
+    let mut undelete = undelete_command(&request);
     for topic in request.topics.iter().filter(|_| undelete.is_none()) {
         let name = owned(&topic.name.0);
         let checked = if repeated.contains(&name) {
             Err(CreateTopicError::DuplicateInRequest { name: name.clone() }.into())
         } else {
             attachment_of(topic, request.topics.len()).and_then(|found| {
+                check_case(&topics, &name, &accepted)?;
                 attachment = found;
                 new_topic(&topics, topic)
             })
@@ -64,6 +66,12 @@ pub fn handle(
                 rejected.insert(name, failure);
             }
         }
+    }
+    if let (Some(_), [topic]) = (&undelete, &request.topics[..])
+        && let Err(failure) = check_case(&topics, &topic.name.0, &[])
+    {
+        rejected.insert(owned(&topic.name.0), failure);
+        undelete = None;
     }
     let broker = Arc::clone(ctx.broker);
     let version = ctx.version;
@@ -92,6 +100,19 @@ pub fn handle(
         };
         response(&broker, version, &order, rejected, &results)
     })
+}
+
+fn check_case(topics: &Topics<'_>, name: &str, accepted: &[NewTopic]) -> Result<(), Failure> {
+    let pending = accepted.iter().map(|topic| &topic.name);
+    let Some(other) = topics.same_but_for_case(name, pending) else {
+        return Ok(());
+    };
+    let message = format!(
+        "topic '{name}' differs from '{other}' only in case, which the file system of broker {} \
+         ignores",
+        topics.node_id
+    );
+    Err(Failure::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message))
 }
 
 fn undelete_command(request: &CreateTopicsRequest) -> Option<Command> {

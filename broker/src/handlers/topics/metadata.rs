@@ -215,8 +215,12 @@ fn creatable(topics: &Topics<'_>, asked: &Asked, image: &MetadataImage) -> Vec<A
         return Vec::new();
     }
     let names = asked.creatable_names();
-    let missing = names.filter(|name| image.topics.by_name(name).is_none());
-    let mut missing = Vec::from_iter(missing.cloned());
+    let mut missing = Vec::new();
+    for name in names.filter(|name| image.topics.by_name(name).is_none()) {
+        if topics.same_but_for_case(name, &missing).is_none() {
+            missing.push(Arc::clone(name));
+        }
+    }
     links::remove_reserved(image, &mut missing);
     missing
 }

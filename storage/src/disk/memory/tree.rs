@@ -28,6 +28,7 @@ pub(super) struct Dir {
 
 pub(super) struct Tree {
     tracked: bool,
+    pub(super) ignores_case: bool,
     root: Arc<Mutex<Dir>>,
     /// The creations, renames and removals that no `sync_dir` has made durable yet, oldest first.
     pending: Vec<Change>,
@@ -49,6 +50,7 @@ impl Tree {
     pub(super) fn new(tracked: bool) -> Tree {
         Tree {
             tracked,
+            ignores_case: false,
             root: Arc::default(),
             pending: Vec::new(),
         }
@@ -60,10 +62,22 @@ impl Tree {
             let Node::Dir(dir) = node else {
                 return Err(io::ErrorKind::NotADirectory.into());
             };
-            let child = dir.lock().visible.get(name).cloned();
+            let dir = dir.lock();
+            let child = dir.visible.get(self.spelling(&dir, name)).cloned();
             node = child.ok_or_else(|| not_found(path))?;
         }
         Ok(node)
+    }
+
+    /// Returns the name under which `dir` has the entry `name`, or would create it.
+    fn spelling<'a>(&self, dir: &'a Dir, name: &'a str) -> &'a str {
+        if !self.ignores_case {
+            return name;
+        }
+        let mut names = dir.visible.keys().map(String::as_str);
+        names
+            .find(|it| it.eq_ignore_ascii_case(name))
+            .unwrap_or(name)
     }
 
     pub(super) fn dir(&self, path: &str) -> io::Result<Arc<Mutex<Dir>>> {
@@ -184,11 +198,9 @@ impl Tree {
         if name.is_empty() {
             return Err(io::ErrorKind::InvalidInput.into());
         }
-        Ok(Entry {
-            dir: self.dir(parent(path))?,
-            name: name.to_owned(),
-            node,
-        })
+        let dir = self.dir(parent(path))?;
+        let name = self.spelling(&dir.lock(), name).to_owned();
+        Ok(Entry { dir, name, node })
     }
 
     fn apply(&mut self, sequence: u64, entries: Vec<Entry>) {
