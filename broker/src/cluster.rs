@@ -14,5 +14,6 @@ pub mod peers;
 pub(crate) mod producer_ids;
 pub mod publisher;
 pub(crate) mod purger;
+pub(crate) mod reachability;
 pub(crate) mod service_reporter;
 pub mod suspects;

@@ -22,6 +22,7 @@ use crate::cluster::controller_driver::task::controller_task;
 use crate::cluster::isr_and_elections::{Parts, isr_task, preferred_election_task};
 use crate::cluster::publisher;
 use crate::cluster::purger::Purger;
+use crate::cluster::reachability;
 use crate::cluster::service_reporter::ServiceReporter;
 use crate::request::validation_pool;
 use crate::services::schemas;
@@ -279,6 +280,18 @@ pub const TASKS: &[TaskSpec<TaskContext>] = &[
         duty: "Runs preferred leader elections.",
         kind: Kind::Normal,
         build: |it| it.if_clustered(one(preferred_election_task(it.isr_parts()))),
+    },
+    TaskSpec {
+        name: "reachability",
+        duty: "Checks that each broker that has registered answers at its advertised address.",
+        kind: Kind::Normal,
+        build: |it| {
+            let controller = Arc::clone(it.driver.lock().event_queue());
+            let is_broker = it.broker.config.replication.is_broker;
+            it.if_clustered(many(is_broker.into(), || {
+                reachability::probe_task(&it.broker, Arc::clone(&controller))
+            }))
+        },
     },
     TaskSpec {
         name: "balancer",

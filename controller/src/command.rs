@@ -17,7 +17,6 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::decide::DiskProblems;
 use crate::record::{BrokerEndpoint, BrokerEpoch, ConfigResource, FeatureRange, PartitionEpoch};
 use crate::services::BrokerServices;
 use crate::tier::{TierChange, TierChangeError, TierState};
@@ -47,10 +46,6 @@ pub enum Command {
     /// Preferred leader election: elects the first replica of each partition if it is in the ISR.
     ElectPreferred {
         partitions: Vec<(TopicId, i32)>,
-        /// The brokers with a stalled or full disk, which must not be elected. The active
-        /// controller fills this in.
-        #[serde(skip)]
-        disk_problems: DiskProblems,
     },
     /// Unclean leader election: elects a leader for leaderless partitions, even one that lacks
     /// records.
@@ -80,7 +75,7 @@ pub enum Command {
         partitions: Vec<Reassignment>,
         may_change_factor: bool,
         /// Ottla has planned these moves. They get its rate limit, the first replica of each
-        /// partition becomes the leader, and only a live broker gets a new replica.
+        /// partition becomes the leader, and only a fit broker gets a new replica.
         #[serde(default)]
         is_limited: bool,
     },
@@ -146,18 +141,12 @@ pub enum Command {
     /// Moves leaderships off drained brokers and off stalled or full disks.
     /// The active controller submits this command to itself; it is never sent to another node.
     #[serde(skip)]
-    HandOver(DiskProblems),
+    HandOver,
 }
 
 impl Command {
-    /// Builds a [`Command::ElectPreferred`] request, without the part that the active controller
-    /// fills in.
     pub fn elect_preferred(partitions: Vec<(TopicId, i32)>) -> Command {
-        let disk_problems = DiskProblems::default();
-        Command::ElectPreferred {
-            partitions,
-            disk_problems,
-        }
+        Command::ElectPreferred { partitions }
     }
 
     /// Builds a [`Command::ElectUnclean`] request, without the part that the active controller
@@ -494,7 +483,7 @@ pub enum ElectLeaderError {
     NotNeeded,
     #[error(
         "The preferred leader was not available. It is offline, drained or not in sync, or its \
-         disk is stalled or full."
+         disk is stalled or full, or the other brokers cannot reach it."
     )]
     NotAvailable,
     #[error("no replica of the partition is available")]

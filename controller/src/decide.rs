@@ -14,6 +14,7 @@ mod deleted_records;
 mod deletions;
 mod disks;
 mod features;
+mod fitness;
 mod leader_election;
 mod links;
 mod longest_log;
@@ -43,6 +44,7 @@ pub use disks::{DiskProblem, DiskProblems};
 pub use features::{
     ELR_VERSION, FEATURES, METADATA_VERSION, bootstrap, bootstrap_at, supported_features,
 };
+pub use fitness::{BrokerReports, Fitness, Unfitness, Work};
 pub use longest_log::ReportedEnds;
 pub use placement::FactorChange;
 pub(crate) use producer_ids::random_step;
@@ -95,35 +97,36 @@ impl Decision {
 pub fn decide(
     image: &MetadataImage,
     limits: &Limits,
+    reports: &BrokerReports,
     command: &Command,
     now_ms: i64,
     rng: &mut impl Rng,
 ) -> Decision {
+    let fitness = Fitness { image, reports };
     match command {
-        Command::RegisterBroker(request) => brokers::register(image, limits, request),
-        Command::UnregisterBroker { broker_id } => brokers::unregister(image, limits, *broker_id),
+        Command::RegisterBroker(request) => brokers::register(fitness, limits, request),
+        Command::UnregisterBroker { broker_id } => brokers::unregister(fitness, limits, *broker_id),
         Command::FenceBroker {
             broker_id,
             broker_epoch,
-        } => brokers::set_fenced(image, limits, *broker_id, *broker_epoch, true),
+        } => brokers::set_fenced(fitness, limits, *broker_id, *broker_epoch, true),
         Command::UnfenceBroker {
             broker_id,
             broker_epoch,
-        } => brokers::set_fenced(image, limits, *broker_id, *broker_epoch, false),
+        } => brokers::set_fenced(fitness, limits, *broker_id, *broker_epoch, false),
         Command::ReportServices {
             broker_id,
             broker_epoch,
             services,
         } => brokers::report_services(image, *broker_id, *broker_epoch, services),
-        Command::AlterPartitions(request) => replicas::alter(image, limits, request),
-        Command::ElectPreferred {
-            partitions,
-            disk_problems,
-        } => replicas::elect_preferred(image, limits, partitions, disk_problems),
+        Command::AlterPartitions(request) => replicas::alter(fitness, limits, request),
+        Command::ElectPreferred { partitions } => {
+            replicas::elect_preferred(fitness, limits, partitions)
+        }
         Command::ElectUnclean { partitions, ends } => {
             longest_log::elect_unclean(image, limits, partitions, ends)
         }
-        Command::HandOver(disk_problems) => disks::hand_over(image, limits, disk_problems),
+        Command::HandOver => disks::hand_over(fitness, limits),
         Command::DoubtLogs {
             broker_id,
             partitions,
@@ -134,10 +137,12 @@ pub fn decide(
             partitions,
             may_change_factor,
             is_limited,
-        } => reassignment::reassign(image, limits, partitions, *may_change_factor, *is_limited),
-        Command::ChangeNode { node_id, change } => nodes::change(image, limits, *node_id, *change),
-        Command::CreateTopics(request) => topics::create(image, limits, request, now_ms, rng),
-        Command::AttachTopic(request) => attach::attach(image, limits, request, rng),
+        } => reassignment::reassign(fitness, limits, partitions, *may_change_factor, *is_limited),
+        Command::ChangeNode { node_id, change } => {
+            nodes::change(fitness, limits, *node_id, *change)
+        }
+        Command::CreateTopics(request) => topics::create(fitness, limits, request, now_ms, rng),
+        Command::AttachTopic(request) => attach::attach(fitness, limits, request, rng),
         Command::DeleteTopics { topics } => topics::delete(image, topics),
         Command::HideTopics {
             topics,
@@ -161,7 +166,7 @@ pub fn decide(
         Command::CreatePartitions {
             topics,
             validate_only,
-        } => partitions::create(image, limits, topics, *validate_only, rng),
+        } => partitions::create(fitness, limits, topics, *validate_only, rng),
         Command::AlterConfigs {
             resources,
             validate_only,

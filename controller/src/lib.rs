@@ -42,7 +42,7 @@ pub use crate::raft::{
     Controller, ControllerError, ControllerOptions, Event, LogEnd, QuorumState, StepError,
 };
 pub use command::{Command, CommandReply, Refusal};
-pub use decide::{Decision, Limits, decide};
+pub use decide::{BrokerReports, Decision, Limits, decide};
 pub use delta::MetadataDelta;
 pub use image::MetadataImage;
 pub use record::MetadataRecord;

@@ -51,7 +51,7 @@ use raft::{ProgressState, RawNode, Ready, SnapshotStatus, StateRole};
 use rand::Rng;
 
 use crate::command::{Command, CommandReply, Refusal};
-use crate::decide::{Decision, bootstrap_at};
+use crate::decide::{BrokerReports, Decision, bootstrap_at};
 use crate::delta::MetadataDelta;
 use crate::image::MetadataImage;
 use crate::record::{MetadataRecord, decode_batch, encode_batch};
@@ -280,6 +280,11 @@ impl Controller {
     fn stop(&mut self) {
         self.stopped = true;
         self.proposals.end(None, &mut self.replies);
+    }
+
+    /// Replaces the reports from which the next decisions judge the brokers.
+    pub fn note_reports(&mut self, reports: BrokerReports) {
+        self.proposals.reports = reports;
     }
 
     /// Submits a command and returns the ticket that its `Event::Reply` will carry. `now_ms` is the

@@ -169,7 +169,7 @@ impl Command {
             Command::DeleteRecords { .. } => Level::DELETED_RECORDS,
             Command::ReportServices { .. } => Level::SERVICES,
             // `HandOver` has no JSON form, so no level allows forwarding it.
-            Command::HandOver(_) => Level(i16::MAX),
+            Command::HandOver => Level(i16::MAX),
             Command::AlterSecurity { changes } => {
                 let levels = changes.iter().map(SecurityChange::level);
                 levels.max().unwrap_or(Level::BASE)

@@ -2,7 +2,9 @@
 
 use ottla_controller::command::{SecurityChange, SecurityError};
 use ottla_controller::record::{decode_batch, encode_batch};
-use ottla_controller::{Command, CommandReply, Limits, MetadataDelta, MetadataImage, decide};
+use ottla_controller::{
+    BrokerReports, Command, CommandReply, Limits, MetadataDelta, MetadataImage, decide,
+};
 use ottla_security::Principal;
 use ottla_security::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 use ottla_security::credential::{DelegationToken, ScramCredential, ScramMechanism};
@@ -25,6 +27,7 @@ fn run(
     let decision = decide(
         image,
         &Limits::default(),
+        &BrokerReports::default(),
         &command,
         now_ms,
         &mut StdRng::seed_from_u64(0),

@@ -22,6 +22,8 @@ pub struct BrokerSpace {
     pub capacity_bytes: Option<u64>,
     /// Whether at least one log directory is online and not cordoned.
     pub takes_replicas: bool,
+    /// Whether none of those directories has free space that new logs may use.
+    pub is_full: bool,
 }
 
 impl DiskUsage {
@@ -50,6 +52,7 @@ impl DiskUsage {
         let space = BrokerSpace {
             capacity_bytes: disks.values().try_fold(used_bytes, add),
             takes_replicas: !disks.is_empty(),
+            is_full: disks.values().all(|free| *free == Some(0)),
         };
         self.brokers.insert(broker, space);
     }

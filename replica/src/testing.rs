@@ -14,7 +14,9 @@ use ottla_controller::decide::{bootstrap, supported_features};
 use ottla_controller::record::{
     BrokerEndpoint, BrokerEpoch, BrokerRegistrationRecord, ConfigResource, MetadataRecord,
 };
-use ottla_controller::{Command, CommandReply, Limits, MetadataDelta, MetadataImage, decide};
+use ottla_controller::{
+    BrokerReports, Command, CommandReply, Limits, MetadataDelta, MetadataImage, decide,
+};
 use ottla_protocol::batch::{BatchBuilder, RecordBatchView};
 use ottla_protocol::record::{RecordLimits, Records};
 use ottla_protocol::types::BrokerId;
@@ -130,7 +132,14 @@ pub fn carry_out(
     rng: &mut StdRng,
 ) -> CommandReply {
     let image = replicas.metadata.image();
-    let decision = decide(&image, &Limits::default(), command, 0, rng);
+    let decision = decide(
+        &image,
+        &Limits::default(),
+        &BrokerReports::default(),
+        command,
+        0,
+        rng,
+    );
     apply(replicas, listener, &decision.records);
     decision.reply
 }

@@ -112,7 +112,7 @@ impl Task for SenderTask {
             let call = self.transport.queue.take(is_ready)?;
             let connections = all.entry((call.to, call.channel)).or_default();
             connections.in_flight += 1;
-            let client = connections.idle.pop();
+            let client = connections.idle.pop_if(|_| !call.is_probe);
             drop(all);
             let transport = Arc::clone(&self.transport);
             pool.spawn_blocking(move || transport.send(call, client));
@@ -144,7 +144,7 @@ impl Transport {
         let mut all = self.connections.lock();
         let connections = all.entry((call.to, call.channel)).or_default();
         connections.in_flight -= 1;
-        connections.idle.extend(client);
+        connections.idle.extend(client.filter(|_| !call.is_probe));
         connections.idle.truncate(IDLE_CONNECTIONS_MAX);
         drop(all);
         self.queue.notifier.notify();

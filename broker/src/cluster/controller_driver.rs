@@ -15,6 +15,7 @@
 mod catch_up;
 mod identity;
 mod placements;
+mod reports;
 pub(crate) mod task;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -366,6 +367,7 @@ pub struct ControllerDriver {
     /// The time since which each peer has shown this node as a member of another quorum.
     claimed_since: BTreeMap<BrokerId, Instant>,
     reported_ends: ReportedEnds,
+    reports: reports::ReportCollector,
     forwarded: Forwarded<PendingCommand>,
     disks_checked_at: Instant,
     catch_up: catch_up::CatchUp,
@@ -398,6 +400,7 @@ impl ControllerDriver {
             processes: Processes::default(),
             claimed_since: BTreeMap::new(),
             reported_ends: ReportedEnds::default(),
+            reports: reports::ReportCollector::default(),
             forwarded: Forwarded::new(),
             disks_checked_at: now,
             catch_up: catch_up::CatchUp::default(),
@@ -642,6 +645,10 @@ impl ControllerDriver {
         let own = self.controller.node_id();
         if self.cluster_peers.is_some() && self.controller.is_leader() {
             let arrived_at = *posted.arrived_at.get_or_insert(now);
+            self.collect_reports(now);
+            if self.reports.delays(&posted.command, arrived_at, now) {
+                return self.leaderless.push(posted);
+            }
             let image = self.controller.image();
             let heartbeats = &self.event_queue.heartbeats;
             match placements::check(&posted.command, &image, heartbeats, arrived_at, now) {
@@ -689,16 +696,24 @@ impl ControllerDriver {
         }
     }
 
-    /// Adds the information that only the active controller has (replica log ends and disk
-    /// problems) to a leader election command. Returns false if reports are still missing.
+    /// Tells the controller what the heartbeats currently say about the brokers.
+    fn collect_reports(&mut self, now: Instant) {
+        let image = self.controller.image();
+        if let Some(reports) = self
+            .reports
+            .collect(&image, &self.event_queue.heartbeats, now)
+        {
+            self.controller.note_reports(reports);
+        }
+    }
+
+    /// Adds the replicas' log ends, which only the active controller has, to a leader election
+    /// command. Returns false if reports are still missing.
     fn add_reports(&mut self, command: &mut Command, now: Instant) -> bool {
         let image = self.controller.image();
         match command {
             Command::ElectLongest { partitions } => {
                 self.reported_ends.complete(&image, partitions, now);
-            }
-            Command::ElectPreferred { disk_problems, .. } => {
-                *disk_problems = self.event_queue.heartbeats.disk_problems(now);
             }
             Command::ElectUnclean { partitions, ends } => {
                 let is_complete;
@@ -717,6 +732,7 @@ impl ControllerDriver {
             return;
         }
         self.disks_checked_at = now;
+        self.collect_reports(now);
         let heartbeats = &self.event_queue.heartbeats;
         let disk_problems = heartbeats.disk_problems(now);
         if disk_problems.affect_metadata(self.controller.node_id()) {
@@ -727,8 +743,7 @@ impl ControllerDriver {
         let image = self.controller.image();
         if !disk_problems.0.is_empty() || image.nodes.iter().any(|(_, state)| state.is_drained) {
             // The reply is ignored, because the next check repeats any remaining work.
-            self.controller
-                .submit(Command::HandOver(disk_problems), now_ms);
+            self.controller.submit(Command::HandOver, now_ms);
         }
     }
 

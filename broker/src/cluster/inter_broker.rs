@@ -19,8 +19,8 @@ use ottla_protocol::messages::add_partitions_to_txn_response::AddPartitionsToTxn
 use ottla_protocol::messages::write_txn_markers_request::WritableTxnMarker;
 use ottla_protocol::messages::write_txn_markers_response::WritableTxnMarkerResult;
 use ottla_protocol::messages::{
-    AddPartitionsToTxnRequest, DeleteShareGroupStateRequest, DescribeLogDirsRequest,
-    InitializeShareGroupStateRequest, ListOffsetsRequest, ProduceRequest,
+    AddPartitionsToTxnRequest, ApiVersionsRequest, DeleteShareGroupStateRequest,
+    DescribeLogDirsRequest, InitializeShareGroupStateRequest, ListOffsetsRequest, ProduceRequest,
     ReadShareGroupStateRequest, ReadShareGroupStateSummaryRequest, Request, Response,
     WriteShareGroupStateRequest, WriteTxnMarkersRequest, decode_response, encode_request,
 };
@@ -38,6 +38,7 @@ const VERSIONS: &[(i16, Level, i16)] = &[
     (AddPartitionsToTxnRequest::KEY, Level::BASE, 5),
     (WriteTxnMarkersRequest::KEY, Level::BASE, 1),
     (DescribeLogDirsRequest::KEY, Level::BASE, 5),
+    (ApiVersionsRequest::KEY, Level::BASE, 5),
     // These are sent only for share groups, which need `Level::GROUP_TYPES`.
     (InitializeShareGroupStateRequest::KEY, Level::BASE, 0),
     (ReadShareGroupStateRequest::KEY, Level::BASE, 0),
@@ -55,6 +56,7 @@ pub enum Channel {
     Lag,
     Views,
     Audit,
+    /// The requests that decide where work goes: surveys of disks, and probes of addresses.
     Balancer,
     ShareState,
     DeadLetters,
@@ -102,6 +104,8 @@ pub struct Call {
     pub deadline: Instant,
     /// The request with its header and length.
     pub frame: Bytes,
+    /// The request needs a new connection, which must not be kept: it may lead to another node.
+    pub is_probe: bool,
     callback: Option<Callback<Bytes, SendError>>,
 }
 
@@ -272,6 +276,7 @@ impl InterBroker {
             deadline: self.clock.now() + channel.timeout(),
             frame: frame
                 .expect("an inter-broker request can be encoded in the version listed in VERSIONS"),
+            is_probe: R::KEY == ApiVersionsRequest::KEY,
             callback: Some(Box::new(move |frame| callback(frame.and_then(decode)))),
         }
     }

@@ -20,10 +20,10 @@ use ottla_controller::balance::spread_leaders;
 use ottla_controller::command::{
     AlterPartitions, LogEnd, LogEnds, NodeChange, Reassignment, ReplicaEnd,
 };
-use ottla_controller::decide::FactorChange;
+use ottla_controller::decide::{FactorChange, Fitness, Work};
 use ottla_controller::image::{PartitionImage, TopicImage};
 use ottla_controller::version::Level;
-use ottla_controller::{Command, CommandReply, MetadataImage};
+use ottla_controller::{BrokerReports, Command, CommandReply, MetadataImage};
 use ottla_coordinator::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use ottla_protocol::schema_id::SCHEMAS_TOPIC;
 use ottla_protocol::types::{BrokerId, TopicId};
@@ -41,6 +41,9 @@ const PARTITIONS_MAX: usize = 1_000;
 const ISR_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A check that is this late shows that the broker itself was paused.
 const PAUSE: Duration = Duration::from_secs(1);
+/// How often the internal topics are checked for missing replicas while the metadata is unchanged.
+/// A broker that was unfit for them may have recovered.
+const GROWTH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The parts of a broker that these tasks use.
 pub(crate) struct Parts {
@@ -103,8 +106,8 @@ impl Parts {
 /// this broker's logs.
 pub(crate) fn isr_task(parts: Parts) -> impl Task {
     let mut next_check: Option<Instant> = None;
-    // The metadata offset at which the internal topics were last checked for missing replicas.
-    let mut checked_metadata = None;
+    // The metadata offset and the time at which the internal topics were last checked.
+    let mut growth_check = None;
     let mut resumed_at: Option<Instant> = None;
     task::from_fn(Some(parts.isr_changes.notifier()), move |executor| {
         let now = executor.now();
@@ -128,8 +131,11 @@ pub(crate) fn isr_task(parts: Parts) -> impl Task {
         };
         propose_isr(&parts, is_due, &check);
         let applied = parts.metadata.image().applied;
-        if is_due && checked_metadata.replace(applied) != Some(applied) {
-            grow_internal_topics(&parts);
+        let is_current =
+            |(offset, at): (_, Instant)| offset == applied && now < at + GROWTH_INTERVAL;
+        if is_due && !growth_check.is_some_and(is_current) {
+            growth_check = Some((applied, now));
+            grow_internal_topics(&parts, now);
         }
         next_check
     })
@@ -274,24 +280,38 @@ fn elect_preferred(parts: &Parts) {
 
 /// Raises the replication factor of the coordinator and schema topics towards the configured value
 /// as brokers join. These topics may have been created when fewer brokers existed.
-fn grow_internal_topics(parts: &Parts) {
+fn grow_internal_topics(parts: &Parts, now: Instant) {
     if owns_cluster_tasks(&parts.metadata.image(), parts.node_id) {
         let config = parts.live_config.get();
-        grow(parts, SCHEMAS_TOPIC, &config.offsets_topic);
-        grow(parts, OFFSETS_TOPIC, &config.offsets_topic);
-        grow(parts, TRANSACTIONS_TOPIC, &config.transactions.topic);
-        grow(parts, SHARE_STATE_TOPIC, &config.share.state_topic);
+        let reports = &BrokerReports {
+            disk_problems: parts.controller.peer_disk_problems(now),
+            unresponsive: parts.controller.unresponsive(now),
+            ..BrokerReports::default()
+        };
+        grow(parts, reports, SCHEMAS_TOPIC, &config.offsets_topic);
+        grow(parts, reports, OFFSETS_TOPIC, &config.offsets_topic);
+        grow(
+            parts,
+            reports,
+            TRANSACTIONS_TOPIC,
+            &config.transactions.topic,
+        );
+        grow(parts, reports, SHARE_STATE_TOPIC, &config.share.state_topic);
     }
 }
 
-fn grow(parts: &Parts, topic: &'static str, wanted: &InternalTopic) {
+fn grow(parts: &Parts, reports: &BrokerReports, topic: &'static str, wanted: &InternalTopic) {
     let image = parts.metadata.image();
     let factor = usize::try_from(wanted.replication_factor).unwrap_or(1);
+    let fitness = Fitness {
+        image: &image,
+        reports,
+    };
     let open = || {
         image
             .brokers
-            .alive()
-            .filter(|broker| !image.is_cordoned(broker.id))
+            .iter()
+            .filter(|broker| fitness.is_fit(broker.id, Work::NewReplica))
     };
     let wanted = factor.min(open().count());
     let Some(topic) = image.topics.by_name(topic) else {

@@ -114,8 +114,10 @@ fn controller_disks(
     quorum: &QuorumState,
     disk_problems: &DiskProblems,
 ) -> Option<Problem> {
-    let voters = quorum.voters.iter().map(|voter| voter.id);
-    let dedicated = voters.filter(|id| image.brokers.get(*id).is_none());
+    let voters = BTreeSet::from_iter(quorum.voters.iter().map(|voter| voter.id));
+    let dedicated = voters
+        .into_iter()
+        .filter(|id| image.brokers.get(*id).is_none());
     let affected = dedicated.filter(|id| disk_problems.affect_metadata(*id));
     health::CONTROLLER_DISK_FAILING.of(affected.map(|id| id.to_string()))
 }

@@ -7,6 +7,7 @@ use ottla_controller::{Command, MetadataRecord};
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::messages::metadata_request::MetadataRequestTopic;
 use ottla_protocol::messages::{CreateTopicsRequest, MetadataRequest};
+use ottla_protocol::private_tags::UNDELETE_TAG;
 use ottla_protocol::types::TopicId;
 use ottla_replica::testing;
 use ottla_storage::disk::memory::Crash;
@@ -141,6 +142,11 @@ fn an_undeleted_topic_keeps_its_records_until_its_folder_name_is_free() {
     hide(&test, "orders");
     test.create_topic("Orders", 1);
     write(&test, "Orders");
+    let topic = CreatableTopic::default()
+        .with_name(wire_name("orders"))
+        .with_unknown_tagged_field(UNDELETE_TAG, vec![0; 16].into());
+    let request = CreateTopicsRequest::default().with_topics(vec![topic]);
+    assert_eq!(test.call(7, request).topics[0].error_code, 17);
     let undelete = Command::UndeleteTopic {
         name: "orders".into(),
         topic_id: None,

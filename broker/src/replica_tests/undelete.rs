@@ -8,7 +8,7 @@ use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListO
 use std::sync::Arc;
 
 use ottla_controller::command::TopicRef;
-use ottla_controller::decide::{Limits, decide};
+use ottla_controller::decide::{BrokerReports, Limits, decide};
 use ottla_controller::{Command, MetadataImage};
 use ottla_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
@@ -47,7 +47,15 @@ fn undelete(id: TopicId) -> Command {
 
 fn records_of(image: &MetadataImage, command: &Command) -> Vec<MetadataRecord> {
     let mut rng = StdRng::seed_from_u64(0);
-    let records = decide(image, &Limits::default(), command, 0, &mut rng).records;
+    let records = decide(
+        image,
+        &Limits::default(),
+        &BrokerReports::default(),
+        command,
+        0,
+        &mut rng,
+    )
+    .records;
     assert!(!records.is_empty(), "{command:?}");
     records
 }

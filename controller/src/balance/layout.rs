@@ -137,7 +137,10 @@ impl<'a> Layout<'a> {
     pub(super) fn fits(&self, broker: usize, more_bytes: u64, percent: u64) -> bool {
         let bytes = u128::from(self.totals[broker].bytes) + u128::from(more_bytes);
         let capacity = self.brokers[broker].capacity_bytes;
-        capacity.is_none_or(|capacity| bytes * 100 <= u128::from(capacity) * u128::from(percent))
+        // A disk that other files have filled has no room even for an empty replica.
+        capacity.is_none_or(|capacity| {
+            capacity > 0 && bytes * 100 <= u128::from(capacity) * u128::from(percent)
+        })
     }
 
     /// Counts the partition's replicas in the rack of `broker`, other than the one on `except`.

@@ -239,3 +239,22 @@ fn replicas_in_one_rack_are_separated() {
         assert!(one.replicas.contains(&BrokerId(3)) && one.replicas.contains(&BrokerId(4)));
     }
 }
+
+#[test]
+fn a_broker_without_any_space_gets_not_even_empty_replicas() {
+    let brokers = [(1, 1 << 30), (2, 0)].map(|(id, capacity_bytes)| BrokerLoad {
+        id: BrokerId(id),
+        rack: None,
+        role: Role::Open,
+        capacity_bytes: Some(capacity_bytes),
+    });
+    let partitions = [0, 1].map(|index| PartitionLoad {
+        topic: Arc::from("t"),
+        index,
+        replicas: vec![BrokerId(1)],
+        size_bytes: 0,
+        has_leader: true,
+        is_reassigning: false,
+    });
+    assert_eq!(plan(&brokers, &partitions, Scope::All).moves, []);
+}

@@ -6,14 +6,14 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 use rand::Rng;
 
 use super::topics::create_with_id;
-use super::{Decision, Limits};
+use super::{Decision, Fitness, Limits};
 use crate::command::{AttachTopic, CommandReply, CreateTopicError};
 use crate::image::MetadataImage;
 use crate::record::MetadataRecord;
 use crate::tier::{TierIndex, TierState};
 
 pub(super) fn attach(
-    image: &MetadataImage,
+    fitness: Fitness<'_>,
     limits: &Limits,
     request: &AttachTopic,
     rng: &mut impl Rng,
@@ -23,8 +23,9 @@ pub(super) fn attach(
     } = request;
     let topic_id = attachment.topic_id;
     let mut records = Vec::new();
-    let result = check(image, request)
-        .and_then(|epoch| create_with_id(image, limits, topic, topic_id, epoch, rng, &mut records));
+    let result = check(fitness.image, request).and_then(|epoch| {
+        create_with_id(fitness, limits, topic, topic_id, epoch, rng, &mut records)
+    });
     for (partition, tier) in (0..).zip(&attachment.tiers) {
         records.push(MetadataRecord::Tier {
             topic_id,

@@ -16,7 +16,7 @@ use crate::command::{
     BrokerNotRegistered, CommandReply, FencingError, RegisterBroker, RegisterBrokerError,
 };
 use crate::decide::leader_election::{self, Departure, ElectionRules, change};
-use crate::decide::{Decision, Limits};
+use crate::decide::{Decision, Fitness, Limits};
 use crate::image::{MetadataImage, PartitionImage};
 use crate::record::{BrokerEpoch, BrokerRegistrationRecord, MetadataRecord, NodeState};
 use crate::services::BrokerServices;
@@ -26,10 +26,11 @@ use crate::version::Level;
 /// new leader epochs. This distinguishes records that an earlier process acknowledged but lost from
 /// records that the new process writes at the same offsets.
 pub(super) fn register(
-    image: &MetadataImage,
+    fitness: Fitness<'_>,
     limits: &Limits,
     request: &RegisterBroker,
 ) -> Decision {
+    let image = fitness.image;
     if let Err(error) = check_registration(image, limits, request) {
         return Decision::unchanged(CommandReply::BrokerRegistered(Err(error)));
     }
@@ -74,7 +75,14 @@ pub(super) fn register(
         } else {
             Departure::Offline
         };
-        remove_from_isrs(image, limits, broker_id, departure, concerned, &mut records);
+        remove_from_isrs(
+            fitness,
+            limits,
+            broker_id,
+            departure,
+            concerned,
+            &mut records,
+        );
         records.push(MetadataRecord::LeaderEpochsBumped { broker_id });
         elect_for_leaderless(image, limits, broker_id, has_lost, &mut records);
     }
@@ -164,14 +172,15 @@ fn elect_for_leaderless(
 }
 
 /// Removes the broker from the cluster permanently.
-pub(super) fn unregister(image: &MetadataImage, limits: &Limits, broker_id: BrokerId) -> Decision {
+pub(super) fn unregister(fitness: Fitness<'_>, limits: &Limits, broker_id: BrokerId) -> Decision {
+    let image = fitness.image;
     if image.brokers.get(broker_id).is_none() {
         let reply = CommandReply::BrokerUnregistered(Err(BrokerNotRegistered(broker_id)));
         return Decision::unchanged(reply);
     }
     let mut records = vec![MetadataRecord::BrokerUnregistered { broker_id }];
     remove_from_isrs(
-        image,
+        fitness,
         limits,
         broker_id,
         Departure::Offline,
@@ -197,12 +206,13 @@ pub(super) fn unregister(image: &MetadataImage, limits: &Limits, broker_id: Brok
 /// Fences or unfences a broker. A fenced broker is removed from the ISRs, and an unfenced one is
 /// elected for the leaderless partitions that it may lead.
 pub(super) fn set_fenced(
-    image: &MetadataImage,
+    fitness: Fitness<'_>,
     limits: &Limits,
     broker_id: BrokerId,
     epoch: BrokerEpoch,
     fenced: bool,
 ) -> Decision {
+    let image = fitness.image;
     let mut records = Vec::new();
     let checked = check_epoch(image, broker_id, epoch);
     let was_fenced = !image.brokers.is_alive(broker_id);
@@ -210,7 +220,7 @@ pub(super) fn set_fenced(
         records.push(MetadataRecord::BrokerFencing { broker_id, fenced });
         if fenced {
             remove_from_isrs(
-                image,
+                fitness,
                 limits,
                 broker_id,
                 Departure::Offline,
@@ -257,15 +267,16 @@ fn check_epoch(
 }
 
 /// Removes the broker from the ISR and elects a replacement leader, for each partition that
-/// `concerned` accepts.
+/// `concerned` accepts. The replacement is the fittest in-sync replica, even if none is fit.
 fn remove_from_isrs(
-    image: &MetadataImage,
+    fitness: Fitness<'_>,
     limits: &Limits,
     broker_id: BrokerId,
     departure: Departure,
     concerned: impl Fn(&PartitionImage) -> bool,
     records: &mut Vec<MetadataRecord>,
 ) {
+    let image = fitness.image;
     let alive = |id: BrokerId| image.brokers.is_alive(id);
     for topic in image.topics.all() {
         let rules = ElectionRules::of(image, limits, &topic.name);
@@ -274,7 +285,11 @@ fn remove_from_isrs(
                 || p.isr.contains(&broker_id)
                 || (departure == Departure::LostData && p.elr.contains(&broker_id));
             if has_part && concerned(p) {
-                let next = leader_election::without(p, broker_id, departure, alive, rules);
+                let mut next = leader_election::without(p, broker_id, departure, alive, rules);
+                if ![p.leader, BrokerId::NONE].contains(&next.leader) {
+                    let best = fitness.best_leader((topic.id, partition), &p.replicas, &next.isr);
+                    next.leader = best.unwrap_or(next.leader);
+                }
                 records.extend(change(topic.id, partition, p, next));
             }
         }

@@ -1,7 +1,7 @@
 //! Moves leadership away from brokers that are drained, or whose disk is stalled or full.
 //!
-//! Brokers report such disks in their heartbeats, which never block on a disk. The reports are not
-//! replicated: every voter receives them, and the active controller adds them to its commands.
+//! Brokers report such disks in their heartbeats, which never block on a disk. `fitness.rs` chooses
+//! the successors.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,8 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::command::ElectLeaderError;
 use crate::decide::leader_election::LeaderAndIsr;
 use crate::decide::replicas::decide_each;
-use crate::decide::{Decision, Limits};
-use crate::image::MetadataImage;
+use crate::decide::{Decision, Fitness, Limits, Unfitness, Work};
 
 /// The data that one node currently cannot write to its disks.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -38,6 +37,13 @@ impl DiskProblems {
         })
     }
 
+    /// Whether that broker has no disk for a new replica.
+    pub fn affect_all(&self, broker: BrokerId) -> bool {
+        self.0
+            .get(&broker)
+            .is_some_and(|disk_problem| disk_problem.all)
+    }
+
     pub fn affect_metadata(&self, node: BrokerId) -> bool {
         self.0
             .get(&node)
@@ -47,29 +53,27 @@ impl DiskProblems {
 
 /// Moves each leadership on a drained broker, or on a stalled or full disk, to another in-sync
 /// replica. A partition without a better replica keeps its leader, which still serves reads and
-/// deletions. A drained broker is better than one with a stalled or full disk.
-pub(super) fn hand_over(
-    image: &MetadataImage,
-    limits: &Limits,
-    disk_problems: &DiskProblems,
-) -> Decision {
-    let unfitness =
-        |id: BrokerId, key| (disk_problems.affect(id, key), image.nodes.of(id).is_drained);
-    let affected = image.topics.all().flat_map(|topic| {
-        let partitions = (0i32..).zip(&topic.partitions);
-        let leaders = partitions.map(|(index, p)| ((topic.id, index), p.leader));
-        leaders.filter(|(key, leader)| unfitness(*leader, *key) != (false, false))
+/// deletions. A leader that is only unresponsive or unreachable keeps its partitions.
+pub(super) fn hand_over(fitness: Fitness<'_>, limits: &Limits) -> Decision {
+    let image = fitness.image;
+    let reason_to_leave = |leader: BrokerId, key| {
+        let has_disk_problem = fitness.reports.disk_problems.affect(leader, key);
+        let drained = image
+            .nodes
+            .of(leader)
+            .is_drained
+            .then_some(Unfitness::Drained);
+        has_disk_problem.then_some(Unfitness::Disk).or(drained)
+    };
+    let asked = image.topics.all().flat_map(|topic| {
+        (0i32..).zip(&topic.partitions).filter_map(|(index, p)| {
+            let key = (topic.id, index);
+            Some((key, (key, reason_to_leave(p.leader, key)?)))
+        })
     });
-    let asked = affected.map(|(key, _)| (key, key));
-    decide_each(image, limits, asked, |p, _, key| {
-        let can_lead = |id: &BrokerId| {
-            p.isr.contains(id)
-                && image.brokers.is_alive(*id)
-                && !disk_problems.affect(*id, key)
-                && unfitness(*id, key) < unfitness(p.leader, key)
-        };
-        let candidates = p.replicas.iter().copied().filter(can_lead);
-        let leader = candidates.min_by_key(|id| unfitness(*id, key));
+    decide_each(image, limits, asked, |p, _, (key, reason)| {
+        let best = fitness.best_leader(key, &p.replicas, &p.isr);
+        let leader = best.filter(|id| fitness.unfitness(*id, Work::Leader(key)) < Some(reason));
         Ok(LeaderAndIsr {
             isr: p.isr.clone(),
             elr: p.elr.clone(),

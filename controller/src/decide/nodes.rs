@@ -9,17 +9,18 @@ use std::collections::BTreeSet;
 use ottla_protocol::types::{BrokerId, TopicId};
 
 use crate::command::{CommandReply, NodeChange, NodeError, Reassignment};
-use crate::decide::{Decision, DiskProblems, Limits, disks, reassignment, replicas};
+use crate::decide::{Decision, Fitness, Limits, disks, reassignment, replicas};
 use crate::image::{MetadataImage, PartitionImage};
 use crate::record::{MetadataRecord, NodeState};
 use crate::version::Level;
 
 pub(super) fn change(
-    image: &MetadataImage,
+    fitness: Fitness<'_>,
     limits: &Limits,
     node_id: BrokerId,
     change: NodeChange,
 ) -> Decision {
+    let image = fitness.image;
     let state = match next_state(image, node_id, change) {
         Ok(state) => state,
         Err(error) => return Decision::unchanged(CommandReply::NodeChanged(Err(error))),
@@ -30,7 +31,11 @@ pub(super) fn change(
         let mut next = image.clone();
         next.apply(&record);
         records.push(record);
-        records.extend(effects(&next, limits, node_id, change));
+        let fitness = Fitness {
+            image: &next,
+            ..fitness
+        };
+        records.extend(effects(fitness, limits, node_id, change));
     }
     let reply = CommandReply::NodeChanged(Ok(()));
     Decision { records, reply }
@@ -99,20 +104,20 @@ pub(super) fn cordon(image: &MetadataImage, id: BrokerId, dirs: &str) -> Option<
     })
 }
 
-/// Returns the records that follow from the node's new state, which `image` already has.
+/// Returns the records that follow from the node's new state, which the image already has.
 fn effects(
-    image: &MetadataImage,
+    fitness: Fitness<'_>,
     limits: &Limits,
     id: BrokerId,
     change: NodeChange,
 ) -> Vec<MetadataRecord> {
-    let disk_problems = DiskProblems::default();
+    let image = fitness.image;
     match change {
-        NodeChange::Drain => disks::hand_over(image, limits, &disk_problems).records,
+        NodeChange::Drain => disks::hand_over(fitness, limits).records,
         NodeChange::Undrain => {
             let own = partitions(image).filter(|(_, p)| p.replicas.first() == Some(&id));
             let own: Vec<_> = own.map(|(key, _)| key).collect();
-            replicas::elect_preferred(image, limits, &own, &disk_problems).records
+            replicas::elect_preferred(fitness, limits, &own).records
         }
         NodeChange::CancelDecommission => {
             let moves = partitions(image).filter(|(key, p)| {
@@ -125,7 +130,7 @@ fn effects(
                 expected: None,
             });
             let cancellations: Vec<_> = cancellations.collect();
-            reassignment::reassign(image, limits, &cancellations, true, false).records
+            reassignment::reassign(fitness, limits, &cancellations, true, false).records
         }
         NodeChange::FinishDecommission if image.brokers.get(id).is_some() => {
             vec![MetadataRecord::BrokerUnregistered { broker_id: id }]

@@ -8,19 +8,20 @@ use rand::Rng;
 use crate::command::{AssignmentError, CommandReply, CreatePartitionsError, MorePartitions};
 use crate::decide::placement::BrokerRing;
 use crate::decide::topics::{append_partitions, check_partition_limits};
-use crate::decide::{Decision, Limits, first_of_each};
+use crate::decide::{Decision, Fitness, Limits, first_of_each};
 use crate::image::{MetadataImage, TopicImage};
 use crate::record::ConfigResource;
 use crate::version::Level;
 
 pub(super) fn create(
-    image: &MetadataImage,
+    fitness: Fitness<'_>,
     limits: &Limits,
     topics: &[MorePartitions],
     validate_only: bool,
     rng: &mut impl Rng,
 ) -> Decision {
-    let ring = BrokerRing::new(image);
+    let image = fitness.image;
+    let ring = BrokerRing::new(fitness);
     let mut used = 0;
     let mut records = Vec::new();
     let mut results = Vec::new();
@@ -42,7 +43,7 @@ pub(super) fn create(
                 let first = request.count - added as i32;
                 let configs = image.configs.of(&ConfigResource::Topic(topic.name.clone()));
                 let epoch = super::mirrors::first_epoch(&topic.name, configs);
-                append_partitions(image, topic.id, first, epoch, assignments, &mut records);
+                append_partitions(fitness, topic.id, first, epoch, assignments, &mut records);
             })
         };
         results.push((request.name.clone(), result));

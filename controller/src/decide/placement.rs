@@ -1,9 +1,9 @@
 //! Replica placement. Leaders are assigned round-robin from a random start, which balances
 //! leadership. A partition's other replicas follow on the same ring of brokers, at a distance that
 //! grows with every round, so that the load of a failed broker spreads over all the others. Racks
-//! that the partition does not use yet are preferred. Fenced brokers get replicas only if there are
-//! too few live brokers, so that topics can be created while a broker restarts. Cordoned brokers
-//! get none.
+//! that the partition does not use yet are preferred. Unfit brokers, such as fenced ones, get
+//! replicas only if there are too few others, so that topics can be created while a broker
+//! restarts. Cordoned brokers get none. A drained broker follows, but leads only if no other can.
 //!
 //! [`FactorChange`] adds replicas to existing partitions or removes some. It takes plain values
 //! instead of an image, so that the command line can use it with the Metadata response of any Kafka
@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_protocol::types::BrokerId;
 use rand::Rng;
 
-use crate::image::MetadataImage;
+use crate::decide::{Fitness, Unfitness, Work};
 
 /// A broker on the ring, with the index of its rack. A broker without a rack gets an index of its
 /// own.
@@ -25,19 +25,25 @@ type RackedBroker = (BrokerId, usize);
 pub(super) struct BrokerRing {
     slots: Vec<RackedBroker>,
     racks: usize,
-    fenced: Vec<BrokerId>,
+    /// The positions in `slots` of the brokers that get leaderships.
+    leaders: Vec<usize>,
+    /// The brokers that get replicas only if `slots` has too few.
+    spares: Vec<(Option<Unfitness>, BrokerId)>,
 }
 
 impl BrokerRing {
-    pub(super) fn new(image: &MetadataImage) -> BrokerRing {
-        let brokers = || {
-            image
-                .brokers
-                .iter()
-                .filter(|broker| !image.is_cordoned(broker.id))
-        };
+    pub(super) fn new(fitness: Fitness<'_>) -> BrokerRing {
+        let brokers = fitness.image.brokers.iter();
+        let judged = brokers.map(|it| (fitness.unfitness(it.id, Work::NewReplica), it));
+        let open = judged.filter(|(unfitness, _)| *unfitness != Some(Unfitness::Cordoned));
+        let open = Vec::from_iter(open);
+        // If no broker is fit, the least unfit of the live ones form the ring.
+        let best = open.iter().map(|(unfitness, _)| *unfitness).min().flatten();
+        let (on_ring, spares): (Vec<_>, Vec<_>) = open
+            .into_iter()
+            .partition(|(unfitness, broker)| *unfitness == best && !broker.fenced);
         let mut by_rack = BTreeMap::<_, Vec<BrokerId>>::new();
-        for broker in brokers().filter(|broker| !broker.fenced) {
+        for (_, broker) in on_ring {
             let own = broker.rack.is_none().then_some(broker.id);
             by_rack
                 .entry((broker.rack.clone(), own))
@@ -52,11 +58,16 @@ impl BrokerRing {
                 slots.extend(brokers.get(turn).map(|broker| (*broker, rack)));
             }
         }
-        let fenced = brokers().filter(|broker| broker.fenced);
+        let as_leader = |at: &usize| fitness.unfitness(slots[*at].0, Work::NewLeader);
+        let mut leaders = Vec::from_iter(0..slots.len());
+        let best = leaders.iter().map(as_leader).min().flatten();
+        leaders.retain(|at| as_leader(at) == best);
+        let spares = spares.into_iter().map(|(unfitness, it)| (unfitness, it.id));
         BrokerRing {
             slots,
             racks: racks.len(),
-            fenced: fenced.map(|broker| broker.id).collect(),
+            leaders,
+            spares: spares.collect(),
         }
     }
 
@@ -65,7 +76,7 @@ impl BrokerRing {
     pub(super) fn len(&self) -> usize {
         match self.slots.len() {
             0 => 0,
-            live => live + self.fenced.len(),
+            live => live + self.spares.len(),
         }
     }
 
@@ -83,15 +94,23 @@ impl BrokerRing {
             (1..=self.len()).contains(&replication_factor),
             "{replication_factor} replicas on {n} live brokers"
         );
-        let start = rng.random_range(0..n as u64) as usize;
+        let leaders = self.leaders.len();
+        let start = rng.random_range(0..leaders as u64) as usize;
         (first..first + partitions)
             .map(|partition| {
-                let shift = if n > 1 { (partition / n) % (n - 1) } else { 0 };
-                let mut replicas =
-                    self.replicas((start + partition) % n, shift, replication_factor);
-                let turn = partition.checked_rem(self.fenced.len()).unwrap_or(0);
-                let fenced = self.fenced.iter().cycle().skip(turn);
-                replicas.extend(fenced.take(replication_factor - replicas.len()));
+                let shift = if n > 1 {
+                    (partition / leaders) % (n - 1)
+                } else {
+                    0
+                };
+                let leader = self.leaders[(start + partition) % leaders];
+                let mut replicas = self.replicas(leader, shift, replication_factor);
+                // Equally unfit brokers take turns.
+                let mut spares = self.spares.clone();
+                spares.rotate_left(partition.checked_rem(self.spares.len()).unwrap_or(0));
+                spares.sort_by_key(|(unfitness, _)| *unfitness);
+                let missing = replication_factor - replicas.len();
+                replicas.extend(spares.iter().take(missing).map(|(_, id)| *id));
                 replicas
             })
             .collect()

@@ -1,6 +1,8 @@
 //! Partition reassignment (KIP-455). The new replicas are added first. The old ones are removed
 //! once all new replicas, and at least `min.insync.replicas` of the target replicas, are in the
 //! ISR. Until then the partition has both sets, and the reassignment can be cancelled or replaced.
+//! It also waits while a new replica's broker is unfit, or while only an unfit broker could take
+//! over from a leader that is removed.
 //!
 //! Only `finished` removes a replica that is in the ISR or the ELR. When a reassignment is
 //! cancelled or replaced, an ISR or ELR member that it had added stays in `adding` and is also put
@@ -15,19 +17,19 @@ use ottla_protocol::types::{BrokerId, TopicId};
 use crate::command::{AssignmentError, CommandReply, ReassignError, Reassignment};
 use crate::decide::leader_election::ElectionRules;
 use crate::decide::partitions::check_replicas;
-use crate::decide::{Decision, Limits};
-use crate::elect::elect;
+use crate::decide::{Decision, Fitness, Limits, Unfitness, Work};
 use crate::image::{MetadataImage, PartitionImage};
 use crate::record::{MetadataRecord, PartitionEpoch};
 use crate::version::Level;
 
 pub(super) fn reassign(
-    image: &MetadataImage,
+    fitness: Fitness<'_>,
     limits: &Limits,
     partitions: &[Reassignment],
     may_change_factor: bool,
     is_limited: bool,
 ) -> Decision {
+    let image = fitness.image;
     let mut records = Vec::new();
     let decided = partitions.iter().map(|wanted| {
         let topic = image.topics.by_id(wanted.topic_id);
@@ -40,20 +42,25 @@ pub(super) fn reassign(
         {
             return Ok(());
         }
-        // As in Kafka, a user's own placement may name a fenced broker. Ottla's plans may not.
-        let is_fenced = |id: &BrokerId| is_limited && !image.brokers.is_alive(*id);
-        if let Some(broker) = wanted.new_replicas(image).find(is_fenced) {
-            return Err(wanted.offline(broker));
+        // As in Kafka, a user's own placement may name an unfit broker. Ottla's plans may not. A
+        // cordoned broker has an error of its own, from `begin`.
+        let is_unfit = |id: &BrokerId| {
+            let unfitness = fitness.unfitness(*id, Work::NewReplica);
+            is_limited && unfitness.is_some_and(|why| why != Unfitness::Cordoned)
+        };
+        if let Some(broker) = wanted.new_replicas(image).find(is_unfit) {
+            return Err(wanted.unfit(broker));
         }
         let rules = ElectionRules::of(image, limits, &topic.name);
         let next = match &wanted.replicas {
             Some(replicas) => begin(image, p, wanted.partition, replicas, may_change_factor)?,
             None => cancel(p, rules)?,
         };
-        let mut next = finished(image, &next, rules).unwrap_or(next);
+        let key = (wanted.topic_id, wanted.partition);
+        let mut next = finished(fitness, key, &next, rules).unwrap_or(next);
         let is_reassigning = next.is_reassigning();
         if is_limited && !is_reassigning {
-            elect_first(image, &mut next);
+            elect_first(fitness, key, &mut next);
         }
         let Reassignment {
             topic_id,
@@ -83,19 +90,17 @@ impl Reassignment {
         wanted.filter(move |id| current.is_some_and(|p| !p.replicas.contains(id)))
     }
 
-    /// Returns the error for a plan that names an offline broker. It is the error for an unknown
+    /// Returns the error for a plan that names an unfit broker. It is the error for an unknown
     /// broker, which nodes of every level can read.
-    pub fn offline(&self, broker: BrokerId) -> ReassignError {
+    pub fn unfit(&self, broker: BrokerId) -> ReassignError {
         let partition = self.partition;
         AssignmentError::UnknownBroker { partition, broker }.into()
     }
 }
 
-/// Makes the first replica the leader if it is in sync and not drained.
-pub(super) fn elect_first(image: &MetadataImage, p: &mut PartitionImage) {
-    let can_lead = |id: &BrokerId| {
-        p.isr.contains(id) && image.brokers.is_alive(*id) && !image.nodes.of(*id).is_drained
-    };
+/// Makes the first replica the leader if it is in sync and fit to lead.
+pub(super) fn elect_first(fitness: Fitness<'_>, key: (TopicId, i32), p: &mut PartitionImage) {
+    let can_lead = |id: &BrokerId| p.isr.contains(id) && fitness.is_fit(*id, Work::Leader(key));
     let first = p.replicas.first().copied().filter(can_lead);
     if let Some(first) = first.filter(|_| p.leader != BrokerId::NONE) {
         p.leader = first;
@@ -167,7 +172,8 @@ fn with_target(p: &PartitionImage, target: &[BrokerId]) -> PartitionImage {
 /// Returns the partition with its reassignment completed, or `None` if there is no reassignment or
 /// it cannot complete yet.
 pub(super) fn finished(
-    image: &MetadataImage,
+    fitness: Fitness<'_>,
+    key: (TopicId, i32),
     p: &PartitionImage,
     rules: ElectionRules,
 ) -> Option<PartitionImage> {
@@ -176,13 +182,23 @@ pub(super) fn finished(
     }
     let replicas = p.target_replicas();
     let isr = without(&p.isr, &p.removing);
-    let new_are_in_sync = without(&without(&p.adding, &p.removing), &isr).is_empty();
-    if !new_are_in_sync || isr.len() < rules.min_isr.min(replicas.len()) {
+    let is_ready = |id: &BrokerId| isr.contains(id) && fitness.is_fit(*id, Work::Follower(key));
+    let new_are_ready = without(&p.adding, &p.removing).iter().all(is_ready);
+    if !new_are_ready || isr.len() < rules.min_isr.min(replicas.len()) {
         return None;
     }
-    let leader = elect(&replicas, &isr, p.leader, |id| image.brokers.is_alive(id));
+    let stays = isr.contains(&p.leader) && fitness.image.brokers.is_alive(p.leader);
+    let leader = match stays {
+        true => p.leader,
+        false => fitness.best_leader(key, &replicas, &isr)?,
+    };
+    // A drained broker can serve, so a move does not wait for the end of its maintenance.
+    let unfitness = |id| fitness.unfitness(id, Work::Leader(key));
+    if unfitness(leader) > unfitness(p.leader).max(Some(Unfitness::Drained)) {
+        return None;
+    }
     // With enough in-sync replicas the high watermark advances again, so the ELR is cleared.
-    (leader != BrokerId::NONE).then(|| PartitionImage {
+    Some(PartitionImage {
         replicas,
         isr,
         elr: Vec::new(),

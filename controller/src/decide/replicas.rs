@@ -7,7 +7,7 @@ use crate::command::{
     AlterPartitionError, AlterPartitions, CommandReply, ElectLeaderError, IsrChange,
 };
 use crate::decide::leader_election::{self, ElectionRules, LeaderAndIsr, change};
-use crate::decide::{Decision, DiskProblems, Limits, reassignment};
+use crate::decide::{Decision, Fitness, Limits, Work, reassignment};
 use crate::image::{MetadataImage, PartitionImage};
 use crate::record::{MetadataRecord, PartitionChangeRecord, PartitionEpoch};
 
@@ -20,7 +20,8 @@ type ElectionResult = Result<LeaderAndIsr, ElectLeaderError>;
 /// watermark without the proposed replica, while a copy of the request may still be on its way over
 /// an abandoned connection. Only `Ineligible` can cease to apply, when the broker is unfenced, so
 /// that rejection bumps the partition epoch.
-pub(super) fn alter(image: &MetadataImage, limits: &Limits, request: &AlterPartitions) -> Decision {
+pub(super) fn alter(fitness: Fitness<'_>, limits: &Limits, request: &AlterPartitions) -> Decision {
+    let image = fitness.image;
     let leader = request.broker_id;
     let registered = image.brokers.get(leader);
     let is_current = registered.is_some_and(|broker| broker.epoch == request.broker_epoch);
@@ -48,10 +49,10 @@ pub(super) fn alter(image: &MetadataImage, limits: &Limits, request: &AlterParti
         };
         let id = wanted.topic_id;
         let index = wanted.partition;
-        match reassignment::finished(image, &altered, rules) {
+        match reassignment::finished(fitness, (id, index), &altered, rules) {
             Some(mut finished) => {
                 if image.topics.limited_moves().contains(&(id, index)) {
-                    reassignment::elect_first(image, &mut finished);
+                    reassignment::elect_first(fitness, (id, index), &mut finished);
                 }
                 records.push(reassignment::replace(id, index, p, finished));
             }
@@ -101,11 +102,11 @@ fn check_isr(
 }
 
 pub(super) fn elect_preferred(
-    image: &MetadataImage,
+    fitness: Fitness<'_>,
     limits: &Limits,
     partitions: &[(TopicId, i32)],
-    disk_problems: &DiskProblems,
 ) -> Decision {
+    let image = fitness.image;
     let asked = partitions.iter().map(|key| (*key, *key));
     decide_each(image, limits, asked, |p, _, key| {
         let preferred = p.replicas.first().copied().unwrap_or(BrokerId::NONE);
@@ -115,7 +116,7 @@ pub(super) fn elect_preferred(
         if p.leader == preferred {
             return Err(ElectLeaderError::NotNeeded);
         }
-        if disk_problems.affect(preferred, key) || image.nodes.of(preferred).is_drained {
+        if !fitness.is_fit(preferred, Work::Leader(key)) {
             return Err(ElectLeaderError::NotAvailable);
         }
         Ok(LeaderAndIsr {

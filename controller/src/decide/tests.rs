@@ -2,6 +2,7 @@
 //! for any sequence of commands.
 
 mod attach;
+mod fitness;
 pub(crate) mod laws;
 mod links;
 mod longest_log;
@@ -32,6 +33,7 @@ use crate::record::{
 pub(crate) struct Cluster {
     pub(crate) image: MetadataImage,
     pub(crate) limits: Limits,
+    reports: BrokerReports,
     rng: StdRng,
 }
 
@@ -45,6 +47,7 @@ impl Cluster {
         Cluster {
             image,
             limits: Limits::default(),
+            reports: BrokerReports::default(),
             rng: StdRng::seed_from_u64(7),
         }
     }
@@ -58,7 +61,14 @@ impl Cluster {
     }
 
     pub(crate) fn decide(&mut self, command: &Command) -> Decision {
-        decide(&self.image, &self.limits, command, 0, &mut self.rng)
+        decide(
+            &self.image,
+            &self.limits,
+            &self.reports,
+            command,
+            0,
+            &mut self.rng,
+        )
     }
 
     pub(crate) fn run(&mut self, command: &Command) -> (Vec<MetadataRecord>, CommandReply) {

@@ -15,8 +15,7 @@ use crate::command::{
 use crate::decide::configs::check_values;
 use crate::decide::partitions::check_replicas;
 use crate::decide::placement::BrokerRing;
-use crate::decide::{Decision, Limits, first_of_each};
-use crate::elect::elect;
+use crate::decide::{Decision, Fitness, Limits, first_of_each};
 use crate::image::{MetadataImage, TopicImage};
 use crate::record::{ConfigResource, MetadataRecord, PartitionEpoch, PartitionRecord};
 
@@ -28,13 +27,14 @@ struct Progress {
 }
 
 pub(super) fn create(
-    image: &MetadataImage,
+    fitness: Fitness<'_>,
     limits: &Limits,
     request: &CreateTopics,
     now_ms: i64,
     rng: &mut impl Rng,
 ) -> Decision {
-    let ring = BrokerRing::new(image);
+    let image = fitness.image;
+    let ring = BrokerRing::new(fitness);
     let mut progress = Progress::default();
     let mut records = Vec::new();
     let mut results = Vec::new();
@@ -49,7 +49,15 @@ pub(super) fn create(
                 }
                 let id = new_topic_id(image, now_ms, rng);
                 let epoch = super::mirrors::first_epoch(&topic.name, &topic.configs);
-                append_topic(image, topic, (id, epoch), &shape, &ring, rng, &mut records);
+                append_topic(
+                    fitness,
+                    topic,
+                    (id, epoch),
+                    &shape,
+                    &ring,
+                    rng,
+                    &mut records,
+                );
                 created(topic, id, &shape)
             })
         };
@@ -64,7 +72,7 @@ pub(super) fn create(
 /// Creates one topic with an unused id and a first leader epoch that the caller has chosen. The
 /// topic must name its numbers of partitions and replicas.
 pub(super) fn create_with_id(
-    image: &MetadataImage,
+    fitness: Fitness<'_>,
     limits: &Limits,
     topic: &NewTopic,
     id: TopicId,
@@ -72,14 +80,15 @@ pub(super) fn create_with_id(
     rng: &mut impl Rng,
     records: &mut Vec<MetadataRecord>,
 ) -> Result<CreatedTopic, CreateTopicError> {
-    let ring = BrokerRing::new(image);
+    let image = fitness.image;
+    let ring = BrokerRing::new(fitness);
     let defaults = TopicDefaults {
         partitions: -1,
         replication_factor: -1,
     };
     let progress = &mut Progress::default();
     let shape = check(image, limits, defaults, topic, &ring, progress)?;
-    append_topic(image, topic, (id, epoch), &shape, &ring, rng, records);
+    append_topic(fitness, topic, (id, epoch), &shape, &ring, rng, records);
     Ok(created(topic, id, &shape))
 }
 
@@ -221,7 +230,7 @@ fn created(topic: &NewTopic, topic_id: TopicId, shape: &Shape) -> CreatedTopic {
 }
 
 fn append_topic(
-    image: &MetadataImage,
+    fitness: Fitness<'_>,
     topic: &NewTopic,
     (topic_id, epoch): (TopicId, LeaderEpoch),
     shape: &Shape,
@@ -237,7 +246,7 @@ fn append_topic(
         Some(assignments) => assignments.clone(),
         None => ring.place(0, shape.partitions, shape.replication_factor, rng),
     };
-    append_partitions(image, topic_id, 0, epoch, assignments, records);
+    append_partitions(fitness, topic_id, 0, epoch, assignments, records);
     for (name, value) in &topic.configs {
         records.push(MetadataRecord::Config {
             resource: ConfigResource::Topic(topic.name.clone()),
@@ -250,20 +259,21 @@ fn append_topic(
 /// Appends the records for new partitions, starting at `first`. The logs are empty, so all live
 /// replicas start in the ISR. The others join it once they have fetched.
 pub(super) fn append_partitions(
-    image: &MetadataImage,
+    fitness: Fitness<'_>,
     topic_id: TopicId,
     first: i32,
     leader_epoch: LeaderEpoch,
     assignments: Vec<Vec<BrokerId>>,
     records: &mut Vec<MetadataRecord>,
 ) {
+    let image = fitness.image;
     for (partition, replicas) in (first..).zip(assignments) {
         let alive = |id: BrokerId| image.brokers.is_alive(id);
         let mut isr: Vec<BrokerId> = replicas.iter().copied().filter(|id| alive(*id)).collect();
         if isr.is_empty() {
             isr.extend(replicas.first());
         }
-        let leader = elect(&replicas, &isr, BrokerId::NONE, alive);
+        let leader = fitness.best_leader((topic_id, partition), &replicas, &isr);
         records.push(MetadataRecord::Partition(PartitionRecord {
             topic_id,
             partition,
@@ -272,7 +282,7 @@ pub(super) fn append_partitions(
             elr: Vec::new(),
             adding: Vec::new(),
             removing: Vec::new(),
-            leader,
+            leader: leader.unwrap_or(BrokerId::NONE),
             leader_epoch,
             partition_epoch: PartitionEpoch(0),
         }));

@@ -16,7 +16,7 @@ use rand::rngs::StdRng;
 use super::election::mix;
 use super::quorum::Event;
 use crate::command::{Command, CommandReply, Refusal};
-use crate::decide::{Decision, Limits, decide};
+use crate::decide::{BrokerReports, Decision, Limits, decide};
 use crate::image::MetadataImage;
 use crate::record::MetadataRecord;
 
@@ -49,6 +49,7 @@ pub(super) struct Proposals {
     waiting: VecDeque<Waiting>,
     in_flight: VecDeque<InFlight>,
     leadership: Option<Leadership>,
+    pub(super) reports: BrokerReports,
 }
 
 impl Proposals {
@@ -108,6 +109,7 @@ impl Proposals {
         Some(decide(
             &leadership.proposed,
             limits,
+            &self.reports,
             command,
             now_ms,
             &mut leadership.rng,

@@ -2,7 +2,7 @@
 //!
 //! A broker that has just died is not fenced yet, so the metadata does not show that it is gone.
 //! A plan therefore waits until each broker that would get a new replica has answered a heartbeat
-//! that was sent after the plan arrived, or is fenced. The decision then refuses the fenced ones.
+//! that was sent after the plan arrived, or is fenced. The decision then refuses the unfit ones.
 
 use std::time::{Duration, Instant};
 
@@ -46,7 +46,7 @@ pub(super) fn check(
         None => Check::Passed,
         Some(_) if now < arrived_at + WAIT_MAX => Check::Waiting,
         Some(broker) => {
-            let results = partitions.iter().map(|one| Err(one.offline(broker)));
+            let results = partitions.iter().map(|one| Err(one.unfit(broker)));
             Check::Refused(CommandReply::PartitionsReassigned(results.collect()))
         }
     }
@@ -110,7 +110,7 @@ mod tests {
         assert_eq!(checked(false, false, start), Check::Passed, "a user's own");
         assert_eq!(checked(true, false, start), Check::Waiting);
         assert_eq!(checked(true, true, start), Check::Passed, "to be refused");
-        let refusal = CommandReply::PartitionsReassigned(vec![Err(one.offline(new))]);
+        let refusal = CommandReply::PartitionsReassigned(vec![Err(one.unfit(new))]);
         assert_eq!(
             checked(true, false, start + WAIT_MAX),
             Check::Refused(refusal)

@@ -20,6 +20,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_controller::decide::{DiskProblem, DiskProblems};
+use ottla_controller::image::BrokerImage;
+use ottla_controller::record::BrokerEpoch;
 use ottla_controller::version::Level;
 use ottla_protocol::types::BrokerId;
 use ottla_replica::disk_health::DiskHealth;
@@ -59,6 +61,24 @@ pub struct Heartbeat {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "trouble")]
     pub disk_problem: Option<DiskProblem>,
+    /// Absent from dedicated controllers, and from nodes of release 0.4.0 and earlier.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    reach: Option<Reach>,
+}
+
+/// The brokers that one broker has reached at their advertised addresses.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Reach {
+    /// The newest broker epoch that the sender knows. It has not probed any later registration.
+    pub(crate) newest_epoch: Option<BrokerEpoch>,
+    /// The brokers that have not answered the sender since their last registration.
+    pub(crate) unreached: Vec<BrokerId>,
+}
+
+impl Reach {
+    pub(crate) fn includes(&self, broker: &BrokerImage) -> bool {
+        Some(broker.epoch) <= self.newest_epoch && !self.unreached.contains(&broker.id)
+    }
 }
 
 /// The quorum state as persisted by this node's controller.
@@ -93,6 +113,7 @@ struct State {
     /// The time of this node's last heartbeat, and since when it has sent them without a gap.
     sent_at: Instant,
     sending_since: Instant,
+    reach: Option<Reach>,
 }
 
 /// This node's heartbeat and lease state; see the module documentation.
@@ -131,6 +152,7 @@ impl Heartbeats {
                 level: Level::BASE,
                 sent_at: now,
                 sending_since: now,
+                reach: None,
             }),
         }
     }
@@ -228,6 +250,27 @@ impl Heartbeats {
         nodes
     }
 
+    /// Returns the nodes that this node itself lists as unresponsive.
+    pub(crate) fn unresponsive_here(&self, now: Instant) -> BTreeSet<BrokerId> {
+        BTreeSet::from_iter(self.state.lock().unresponsive(now))
+    }
+
+    pub(crate) fn set_reach(&self, reach: Reach) {
+        self.state.lock().reach = Some(reach);
+    }
+
+    /// Returns the latest results of the probes of each broker that sends them, this one included.
+    pub(crate) fn reaches(&self) -> BTreeMap<BrokerId, Reach> {
+        let state = self.state.lock();
+        let others = state
+            .peers
+            .iter()
+            .map(|(id, peer)| (*id, &peer.heartbeat.reach));
+        let all = others.chain([(self.me, &state.reach)]);
+        all.filter_map(|(id, reach)| Some((id, reach.clone()?)))
+            .collect()
+    }
+
     /// Whether `node` was running after `time`: it has acknowledged a heartbeat sent since then.
     pub(crate) fn has_answered_since(&self, node: BrokerId, time: Instant) -> bool {
         let state = self.state.lock();
@@ -261,6 +304,7 @@ impl Heartbeats {
             unresponsive: state.unresponsive(now),
             // The first message on a connection must be small.
             disk_problem: disk_problem.filter(|_| to.is_some()),
+            reach: to.and(state.reach.clone()),
         }
     }
 

@@ -1,7 +1,7 @@
 //! Tests of replication streams, between the production fetcher of a second broker and this
 //! broker's connection. They count round trips, requests and visits of partitions.
 
-use ottla_controller::{Command, Limits, decide};
+use ottla_controller::{BrokerReports, Command, Limits, decide};
 use ottla_protocol::fetch_stream::{DurableOffset, StreamRequest};
 use ottla_protocol::private_tags::STREAM_TAG;
 use ottla_protocol::types::LeaderEpoch;
@@ -55,7 +55,14 @@ impl Pair {
     /// Applies the controller's decision on both brokers.
     fn decide(&mut self, command: &Command) {
         let image = self.wire.world.image();
-        let decision = decide(&image, &Limits::default(), command, 0, &mut self.rng);
+        let decision = decide(
+            &image,
+            &Limits::default(),
+            &BrokerReports::default(),
+            command,
+            0,
+            &mut self.rng,
+        );
         self.wire.world.apply_records(&decision.records);
         self.follower.apply_records(&decision.records);
     }

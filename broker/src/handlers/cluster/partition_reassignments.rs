@@ -202,14 +202,18 @@ fn change_node(
 /// the topic does not exist.
 type Asked = Vec<(TopicName, Vec<(i32, Option<usize>)>)>;
 
-/// The controller has one error for a broker that is unknown and for one that is offline.
+/// The controller has one error for a broker that is unknown and for one that is unfit.
 fn failure(image: &MetadataImage, error: ReassignError) -> Failure {
     match error {
         ReassignError::InvalidAssignment(AssignmentError::UnknownBroker { broker, .. })
             if image.brokers.get(broker).is_some() =>
         {
+            let why = match image.brokers.is_alive(broker) {
+                true => "does not respond, cannot be reached, or has a full or stalled disk",
+                false => "is offline",
+            };
             let message = format!(
-                "the plan puts a new replica on broker {broker}, which is offline; make a new plan"
+                "the plan puts a new replica on broker {broker}, which {why}; make a new plan"
             );
             Failure::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message)
         }

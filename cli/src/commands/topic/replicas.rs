@@ -54,7 +54,13 @@ fn plan_and_start(
 ) -> Outcome<Vec<(i32, Vec<i32>)>> {
     // The brokers in Metadata are not the live ones: a failed broker stays listed for a while.
     let placement = Placement::read_visible(cluster)?;
-    let open = || placement.brokers.iter().filter(|it| it.role == Role::Open);
+    let has_space = |id| placement.usage.space_of(id).is_some_and(|it| !it.is_full);
+    let open = || {
+        placement
+            .brokers
+            .iter()
+            .filter(|it| it.role == Role::Open && has_space(it.id))
+    };
     let partitions = Vec::from_iter(placement.iter().filter(|(it, _)| *it.topic == *topic));
     let mut change = FactorChange::new(
         open().map(|broker| (broker.id, broker.rack.as_deref())),

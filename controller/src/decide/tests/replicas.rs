@@ -321,20 +321,20 @@ fn leadership_leaves_a_troubled_disk_for_a_sound_one_in_sync_and_does_not_return
                 .collect(),
         )
     };
-    cluster.run(&Command::HandOver(troubled(&[1, 2, 3])));
+    cluster.reports.disk_problems = troubled(&[1, 2, 3]);
+    cluster.run(&Command::HandOver);
     assert_eq!(state(&cluster, id).0, 1, "it goes on serving reads");
-    cluster.run(&Command::HandOver(troubled(&[1, 2])));
+    cluster.reports.disk_problems = troubled(&[1, 2]);
+    cluster.run(&Command::HandOver);
     assert_eq!(state(&cluster, id), (3, vec![1, 2, 3], 1));
     for (disk_problems, leader) in [(troubled(&[1]), 3), (troubled(&[2]), 1)] {
-        let partitions = vec![(id, 0)];
-        cluster.run(&Command::ElectPreferred {
-            partitions,
-            disk_problems,
-        });
+        cluster.reports.disk_problems = disk_problems;
+        cluster.run(&Command::elect_preferred(vec![(id, 0)]));
         assert_eq!(state(&cluster, id).0, leader);
     }
     assert_eq!(in_sync(&mut cluster, id, &[1]), Ok(()));
-    cluster.run(&Command::HandOver(troubled(&[1])));
+    cluster.reports.disk_problems = troubled(&[1]);
+    cluster.run(&Command::HandOver);
     assert_eq!(state(&cluster, id).0, 1, "no other replica is in sync");
 }
 

@@ -182,7 +182,7 @@ fn nothing_above_the_finalised_level_is_proposed_forwarded_or_put_into_a_snapsho
     assert_ne!(image.snapshot(), before);
     assert_eq!(snapshot_records(&image), before);
 
-    let local = Command::HandOver(Default::default());
+    let local = Command::HandOver;
     assert!(alone.controller.check_forwarding(&local).is_err());
     assert_eq!(alone.controller.check_forwarding(&create("b")), Ok(()));
 
