@@ -167,8 +167,14 @@ fn diverge(
 fn batches(records: Bytes) -> Result<Vec<RecordBatch>, Refused> {
     let mut rest = &records[..];
     let mut sizes = Vec::new();
+    let mut last_offset = None;
     while !rest.is_empty() {
         let view = RecordBatchView::parse(rest).map_err(|_| Refused::Damaged)?;
+        // The CRC does not cover the base offset. After one that is too high, the following
+        // batches would be skipped as duplicates.
+        if last_offset.replace(view.last_offset()) >= Some(view.base_offset()) {
+            return Err(Refused::Damaged);
+        }
         sizes.push(view.size_bytes());
         rest = &rest[view.size_bytes()..];
     }
@@ -176,4 +182,27 @@ fn batches(records: Bytes) -> Result<Vec<RecordBatch>, Refused> {
     let mut rest = BytesMut::from(records);
     let cut = |size| RecordBatch::from_bytes(rest.split_to(size)).map_err(|_| Refused::Damaged);
     sizes.into_iter().map(cut).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::BatchBuilder;
+
+    use super::*;
+
+    #[test]
+    fn fetched_batches_may_leave_gaps_but_not_overlap() {
+        let are_accepted = |base_offsets: [i64; 3]| {
+            let parts = base_offsets.map(|base_offset| {
+                let mut builder = BatchBuilder::new();
+                builder.append(1, None, Some(b"v"), &[]);
+                let mut batch = builder.build().unwrap();
+                batch.stamp(Offset(base_offset), LeaderEpoch(0));
+                batch.bytes().to_vec()
+            });
+            batches(parts.concat().into()).is_ok()
+        };
+        let responses = [[0, 1, 2], [0, 5, 9], [0, 257, 2], [0, 0, 2]];
+        assert_eq!(responses.map(are_accepted), [true, true, false, false]);
+    }
 }
