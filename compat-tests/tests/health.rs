@@ -81,7 +81,11 @@ fn a_full_disk_of_another_broker_is_named_and_that_broker_is_not_counted_on() ->
     let settings = cluster.take(3)?.stop()?;
     // With this limit, each of its fetches gets one batch.
     let settings = settings.with("replica.fetch.max.bytes", 1);
-    let _full = Broker::start(settings.with("ottla.disk.reject.free.bytes", 1u64 << 60))?;
+    let full = Broker::start(
+        settings
+            .clone()
+            .with("ottla.disk.reject.free.bytes", 1u64 << 60),
+    )?;
     let one = cluster.broker(1)?;
     let words = ["Node 3: A log directory has a full disk", "log_dir_full"];
     eventually(|| says(one, "cluster health", 8, &words))?;
@@ -92,14 +96,23 @@ fn a_full_disk_of_another_broker_is_named_and_that_broker_is_not_counted_on() ->
         &["would refuse acks=all", words[0]],
     )?;
     eventually(|| says(one, "cluster can-stop 3", 0, &[]))?;
+    let configs = "-c min.insync.replicas=2 -c leader.replication.throttled.replicas=*";
+    let create = format!("topic create moved -p 1 -r 1 {configs}");
+    says(one, &create, 0, &[])?;
+    says(one, "topic move moved -p 0 --to 1 --wait", 0, &[])?;
+    says(
+        one,
+        "topic move moved -p 0 --to 3",
+        1,
+        &["full or stalled disk"],
+    )?;
+    full.stop()?;
+    let _with_space = Broker::start(settings)?;
+    eventually(|| says(one, "cluster health", 0, &[]))?;
 
     // At this rate, a move to that broker copies one batch and then waits for minutes. The test
     // uses Kafka's throttle, because it is in force before the move begins. A fetch that arrives
     // while the leader applies the move is not yet subject to `cluster moves --rate`.
-    let settings = "-c min.insync.replicas=2 -c leader.replication.throttled.replicas=*";
-    let create = format!("topic create moved -p 1 -r 1 {settings}");
-    says(one, &create, 0, &[])?;
-    says(one, "topic move moved -p 0 --to 1 --wait", 0, &[])?;
     let produce = format!("produce moved {}", "x".repeat(120_000));
     (0..2).try_for_each(|_| says(one, &produce, 0, &[]))?;
     let throttle = "cluster config --broker 1 --set leader.replication.throttled.rate=1024";
