@@ -8,6 +8,9 @@
 //! replicas must get back in sync without intervention, be byte-identical, and contain everything
 //! that was acknowledged to a client.
 //!
+//! Most seeds have short timeouts, so that their faults cause many failovers. One in eight has only
+//! faults below the default timeouts instead, and judges overreaction (`cluster/slowness.rs`).
+//!
 //! A [`Defect`] breaks one rule on purpose.
 
 pub mod bank;
@@ -26,10 +29,13 @@ mod machine;
 mod network;
 pub mod operations;
 mod operator;
+mod plain_producer;
 pub mod queue;
+mod replacements;
 mod requests;
 mod scenarios;
 pub mod single;
+mod slowness;
 pub mod states;
 pub mod tier;
 mod txn_sender;
@@ -77,6 +83,8 @@ use operator::OperatorPlan;
 
 /// How long faults are injected.
 const FAULT_PHASE: Duration = Duration::from_secs(40);
+/// How much longer the default session is than the one that the simulations configure.
+const DEFAULT_SESSION_ADDS: Duration = Duration::from_millis(7_500);
 /// The timeout for each startup step.
 const STARTUP_STEP_MAX: Duration = Duration::from_secs(60);
 
@@ -114,6 +122,13 @@ pub struct Summary {
     pub cuts: u32,
     pub clock_jumps: u32,
     pub slow_disks: u32,
+    pub narrow_links: u32,
+    pub stale_names: u32,
+    /// Faults below the default timeouts, and the ISR shrinks that have let writes go on in them.
+    pub mild_faults: u32,
+    pub early_shrinks: u32,
+    pub clusters_replaced: u32,
+    pub quorum_recoveries: u32,
     /// Losses of a single log directory or partition directory.
     pub logs_lost: u32,
     pub disks_restored: u32,
@@ -143,6 +158,8 @@ struct World {
     defect: Option<Defect>,
     /// Without leases an isolated leader keeps serving, and `acks=all` must still be safe.
     has_leases: bool,
+    /// The time by which the session timeout exceeds the usual one of the simulations.
+    added_session: Duration,
     /// Transaction markers from other brokers to this broker are delayed until this time.
     markers_wait: (BrokerId, Duration),
     clock: Arc<SimClock>,
@@ -195,8 +212,12 @@ impl fmt::Display for Failure {
 /// Runs the simulation for one seed to completion.
 pub fn run(seed: u64, defect: Option<Defect>) -> Result<Summary, Failure> {
     let mut world = World::new(seed, defect);
-    match world.simulate(seed) {
-        Ok(()) => Ok(world.summary),
+    let simulated = match defect.map_or(seed % 8 == 4, Defect::needs_mild_faults) {
+        true => world.simulate_mild_faults(seed),
+        false => world.simulate(seed),
+    };
+    match simulated {
+        Ok(()) => Ok(world.summarize()),
         Err(violation) => Err(Failure {
             violation,
             history: world.history,
@@ -262,6 +283,7 @@ impl World {
             ends: BTreeMap::new(),
             defect,
             has_leases,
+            added_session: Duration::ZERO,
             markers_wait: (BrokerId::NONE, Duration::ZERO),
             plan,
             rng,
@@ -277,8 +299,40 @@ impl World {
         }
     }
 
+    /// Removes `broker.session.timeout.ms` from the brokers' configurations.
+    fn use_default_session(&mut self) {
+        self.added_session = DEFAULT_SESSION_ADDS;
+        for machine in &mut self.machines {
+            Arc::make_mut(&mut machine.config)
+                .replication
+                .session_timeout_ms = None;
+        }
+    }
+
+    fn simulate_mild_faults(&mut self, seed: u64) -> Result<(), Violation> {
+        self.has_leases = true;
+        self.model.former_leaders_answer = false;
+        for machine in &mut self.machines {
+            let lag = [("replica.lag.time.max.ms", "30000")];
+            let config = config(machine.id.0, self.plan.brokers, journal_bytes(seed), &lag);
+            machine.config = Arc::new(config);
+        }
+        if self.defect != Some(Defect::SilenceFencesEarly) {
+            self.use_default_session();
+        }
+        self.simulate_slowness()?;
+        self.restart_with_stale_name()?;
+        self.replace_cluster()
+    }
+
     fn simulate(&mut self, seed: u64) -> Result<(), Violation> {
         self.plan.operator_plan = OperatorPlan::of(&mut self.rng);
+        if self.defect.is_none() {
+            self.plan.add_link_faults(&mut self.rng);
+            if seed % 4 == 2 {
+                self.use_default_session();
+            }
+        }
         if self.defect == Some(Defect::ReassignmentsIgnoreMinIsr) {
             self.plan.operator_plan.reassignments = operator::REASSIGN_EVERY;
         }
@@ -293,6 +347,11 @@ impl World {
             machine.is_old = self.plan.operator_plan.upgrades > 0 || stays_at_level_0;
         }
         self.begin()?;
+        // A jump of the clock ends any transaction, and only a lease tells a coordinator that it
+        // may have been replaced.
+        if self.has_leases && self.defect.is_none() && !self.plan.has_clock_jumps() {
+            self.add_lone_transactor();
+        }
         self.outgrow_founder()?;
         if stays_at_level_0 {
             self.plan.operator_plan.upgrades = 0;
@@ -312,7 +371,10 @@ impl World {
         self.verify()?;
         self.finish_upgrade()?;
         self.run_scenario()?;
-        self.check_failover()?;
+        self.check_failover()
+    }
+
+    fn summarize(mut self) -> Summary {
         let hashes = self
             .machines
             .iter()
@@ -320,10 +382,10 @@ impl World {
         self.summary.trace_hash = hashes.fold(self.trace, mix);
         self.summary.acked = self.model.acked();
         self.summary.observed = self.model.observed();
-        self.summary.commits = self.groups.commits();
-        self.summary.transactions = self.ledger.committed();
+        self.summary.commits += self.groups.commits();
+        self.summary.transactions += self.ledger.committed();
         self.summary.simulated_ms = self.clock.elapsed().as_millis() as u64;
-        Ok(())
+        self.summary
     }
 
     fn note(&mut self, what: impl fmt::Display) {
@@ -472,6 +534,10 @@ impl World {
         }
     }
 
+    fn add_lone_transactor(&mut self) {
+        self.add_client(Role::Transactor(Box::new(Transactor::lone())));
+    }
+
     fn add_client(&mut self, role: Role) {
         let line = None;
         self.clients.push(Client { role, at: 0, line });
@@ -524,6 +590,10 @@ impl World {
             if self.machines[at].is_down() {
                 if self.rng.random_ratio(1, 200) && self.machines[at].may_start() {
                     self.start(at);
+                    match self.machines[at].is_down() {
+                        true => self.check_exit(at)?,
+                        false => self.maybe_change_address(at),
+                    }
                 }
             } else if self.machines[at].probe_disks() {
                 let _span = tracing::error_span!("broker", id = at + 1).entered();
@@ -625,7 +695,10 @@ impl World {
         let mut counts = self.summary.streams;
         for other in leaders {
             let machine = &self.machines[other];
-            let leader = self.reachability(id, machine);
+            let mut leader = self.reachability(id, machine);
+            if let Some(leader) = leader.as_mut().filter(|_| machine.is_link_busy()) {
+                (leader.hears, leader.is_heard) = (false, false);
+            }
             let fetcher = fetchers
                 .entry(machine.id)
                 .or_insert_with(|| SimFetcher::new(id, machine.id));
@@ -677,7 +750,8 @@ impl World {
             broker,
             process: machine.number,
             runs: !machine.is_frozen(),
-            hears: self.network.is_open(id, machine.id),
+            hears: self.network.is_open(id, machine.id)
+                && (id == machine.id || !machine.has_stale_name()),
             is_heard: self.network.is_open(machine.id, id),
         })
     }
@@ -770,6 +844,7 @@ fn config(node: i32, brokers: i32, journal_bytes: &str, more: &[(&str, &str)]) -
         ("min.insync.replicas", "2"),
         ("ottla.disk.reject.free.bytes", &reject_bytes),
         ("ottla.journal.bytes", journal_bytes),
+        ("broker.session.timeout.ms", "1500"),
         ("replica.lag.time.max.ms", "3000"),
         ("log.flush.offset.checkpoint.interval.ms", "11000"),
         ("offsets.topic.num.partitions", "1"),

@@ -55,7 +55,7 @@ struct Sent {
 
 pub(crate) struct Producer {
     number: u32,
-    id: Option<(ProducerId, i16)>,
+    pub(crate) id: Option<(ProducerId, i16)>,
     lanes: BTreeMap<(String, i32), PartitionQueue>,
     awaited: VecDeque<(i32, Awaited)>,
     next_correlation_id: i32,
@@ -324,7 +324,12 @@ fn records_of(batch: &Batch, id: ProducerId, epoch: i16, rng: &mut StdRng) -> By
         .freeze()
 }
 
-fn produce_request(topic: &str, partition: i32, acks: i16, records: Bytes) -> api::ProduceRequest {
+pub(crate) fn produce_request(
+    topic: &str,
+    partition: i32,
+    acks: i16,
+    records: Bytes,
+) -> api::ProduceRequest {
     let mut data = api::produce_request::PartitionProduceData::default();
     data.index = partition;
     data.records = Some(records);

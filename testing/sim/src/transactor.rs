@@ -3,7 +3,8 @@
 //! the run, both topics and the offset must agree with the ledger and with each other.
 //!
 //! Several producers share one transactional ID, so they repeatedly fence each other. A fenced
-//! producer reinitialises after a pause.
+//! producer reinitialises after a pause. A *lone* producer has an ID of its own and commits only
+//! offsets. Nobody fences it, so a fatal error fails the run.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,6 +28,11 @@ pub(crate) const TOPICS: [&str; 2] = ["ledger-0", "ledger-1"];
 pub(crate) const GROUP: &str = "ledger";
 const ID: &str = "ledger";
 const TIMEOUT_MS: i32 = 10_000;
+/// The transactional ID and the group of the lone producer.
+const LONE: &str = "lone";
+/// Its transactions outlast every fault.
+const LONE_TIMEOUT_MS: i32 = 900_000;
+const LONE_PAUSE: Duration = Duration::from_millis(100);
 /// The transient coordinator errors that real clients retry.
 const COORDINATOR_ERRORS: [ErrorCode; 5] = [
     ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
@@ -113,6 +119,7 @@ pub(crate) struct Transactor {
     /// Whether this producer uses transaction protocol version 2: partitions are added implicitly,
     /// and each transaction has its own producer epoch.
     is_new: bool,
+    is_lone: bool,
     /// An injected defect: offsets are committed outside the transaction.
     pub(crate) commits_beside: bool,
     producer: Option<(i64, i16)>,
@@ -136,6 +143,7 @@ impl Transactor {
     pub(crate) fn new(is_new: bool) -> Transactor {
         Transactor {
             is_new,
+            is_lone: false,
             commits_beside: false,
             producer: None,
             sequences: [0; 2],
@@ -150,6 +158,22 @@ impl Transactor {
             rests_until: Duration::ZERO,
             retired: false,
         }
+    }
+
+    pub(crate) fn lone() -> Transactor {
+        Transactor {
+            is_lone: true,
+            ..Transactor::new(false)
+        }
+    }
+
+    fn id(&self) -> StrBytes {
+        StrBytes::from_static_str(if self.is_lone { LONE } else { ID })
+    }
+
+    fn group(&self) -> api::GroupId {
+        let name = if self.is_lone { LONE } else { GROUP };
+        api::GroupId(StrBytes::from_static_str(name))
     }
 
     pub(crate) fn retire(&mut self) {
@@ -181,6 +205,8 @@ impl Transactor {
     /// next transaction, in Kafka too. Transaction protocol version 2 closes this gap.
     pub(crate) fn may_be_late(&self) -> bool {
         match self.step {
+            // A late InitProducerId would fence the producer itself.
+            Step::Init => !self.is_lone,
             Step::Offset => self.is_new,
             Step::Write(_) => !self.keeps_epoch_after_abort(),
             _ => true,
@@ -232,21 +258,24 @@ impl Transactor {
     }
 
     fn request(&self) -> Bytes {
-        let id = || api::TransactionalId(StrBytes::from_static_str(ID));
+        let id = || api::TransactionalId(self.id());
         let (producer, epoch) = self.producer.unwrap_or((-1, -1));
         let producer = api::ProducerId(producer);
         match self.step {
             Step::Find => self.frame(
                 3,
                 &api::FindCoordinatorRequest::default()
-                    .with_key(StrBytes::from_static_str(ID))
+                    .with_key(self.id())
                     .with_key_type(1),
             ),
             Step::Init => self.frame(
                 4,
                 &api::InitProducerIdRequest::default()
                     .with_transactional_id(Some(id()))
-                    .with_transaction_timeout_ms(TIMEOUT_MS),
+                    .with_transaction_timeout_ms(match self.is_lone {
+                        true => LONE_TIMEOUT_MS,
+                        false => TIMEOUT_MS,
+                    }),
             ),
             Step::Add => {
                 let topics = TOPICS.map(|topic| {
@@ -266,7 +295,7 @@ impl Transactor {
                     .with_transactional_id(id())
                     .with_producer_id(producer)
                     .with_producer_epoch(epoch)
-                    .with_group_id(group());
+                    .with_group_id(self.group());
                 self.frame(3, &request)
             }
             Step::Write(at) => self.produce(at),
@@ -305,7 +334,7 @@ impl Transactor {
             .with_name(topic_name(TOPICS[at]))
             .with_partition_data(vec![partition]);
         let request = api::ProduceRequest::default()
-            .with_transactional_id(Some(api::TransactionalId(StrBytes::from_static_str(ID))))
+            .with_transactional_id(Some(api::TransactionalId(self.id())))
             .with_acks(-1)
             .with_timeout_ms(1_000)
             .with_topic_data(vec![topic]);
@@ -322,7 +351,7 @@ impl Transactor {
                 ..Default::default()
             };
             let request = api::OffsetCommitRequest {
-                group_id: group(),
+                group_id: self.group(),
                 generation_id_or_member_epoch: -1,
                 topics: vec![topic],
                 ..Default::default()
@@ -335,8 +364,8 @@ impl Transactor {
             .with_name(topic_name(TOPICS[0]))
             .with_partitions(vec![partition]);
         let request = api::TxnOffsetCommitRequest::default()
-            .with_transactional_id(api::TransactionalId(StrBytes::from_static_str(ID)))
-            .with_group_id(group())
+            .with_transactional_id(api::TransactionalId(self.id()))
+            .with_group_id(self.group())
             .with_producer_id(producer)
             .with_producer_epoch(epoch)
             .with_generation_id_or_member_epoch(-1)
@@ -353,7 +382,9 @@ impl Transactor {
     ) -> Result<(), Violation> {
         let (error, next_producer) = self.read(frame)?;
         let error = ErrorCode(error);
-        if error.is_ok() {
+        if error.is_ok() && self.is_lone {
+            self.go_on_alone(next_producer, now);
+        } else if error.is_ok() {
             self.go_on(next_producer, ledger);
         } else if error.retriable() && error != ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER {
             if !matches!(self.step, Step::Write(_)) && !COORDINATOR_ERRORS.contains(&error) {
@@ -361,6 +392,9 @@ impl Transactor {
                 return Err(Violation::Answer { what });
             }
             self.rests_until = now + Duration::from_millis(rng.random_range(1..100));
+        } else if self.is_lone {
+            let what = format!("a correct producer got {error:?} for {:?}", self.step);
+            return Err(Violation::Answer { what });
         } else {
             self.give_up(ledger);
             self.rests_until = now + Duration::from_millis(rng.random_range(100..4_000));
@@ -432,6 +466,20 @@ impl Transactor {
         }
     }
 
+    fn go_on_alone(&mut self, producer: Option<(i64, i16)>, now: Duration) {
+        self.producer = producer.or(self.producer);
+        self.step = match self.step {
+            Step::Find => Step::Init,
+            Step::AddOffsets => Step::Offset,
+            Step::Offset => Step::End,
+            _ if self.retired => Step::Init,
+            _ => {
+                self.rests_until = now + LONE_PAUSE;
+                Step::AddOffsets
+            }
+        };
+    }
+
     fn go_on(&mut self, producer: Option<(i64, i16)>, ledger: &mut Ledger) {
         let begins = if self.is_new {
             Step::Write(0)
@@ -499,8 +547,4 @@ fn first(mut codes: impl Iterator<Item = i16>) -> i16 {
 
 pub(crate) fn topic_name(name: &'static str) -> api::TopicName {
     api::TopicName(StrBytes::from_static_str(name))
-}
-
-fn group() -> api::GroupId {
-    api::GroupId(StrBytes::from_static_str(GROUP))
 }

@@ -29,8 +29,8 @@ use crate::transactor;
 
 /// The cluster must have recovered fully within this time.
 const HEAL_MAX: Duration = Duration::from_secs(120);
-/// The timeout for replacing a frozen leader, which allows for one election and one session
-/// timeout.
+/// The timeout for replacing a frozen leader, which allows for one election and one short
+/// session timeout.
 const FAILOVER_MAX: Duration = Duration::from_secs(5);
 const CHECKER: u16 = 9_999;
 const LOG_BYTES_MAX: u64 = 1 << 30;
@@ -204,7 +204,7 @@ impl World {
     /// removed from every ISR.
     pub(super) fn check_failover(&mut self) -> Result<(), Violation> {
         let leader = self.known[&self.topics[0]][0].leader;
-        let give_up_at = self.clock.elapsed() + FAILOVER_MAX;
+        let give_up_at = self.clock.elapsed() + FAILOVER_MAX + self.added_session;
         self.machines[leader.0 as usize - 1].frozen_until = give_up_at;
         self.note(format!("broker {leader} freezes in the end"));
         while self.clock.elapsed() < give_up_at {

@@ -150,7 +150,7 @@ impl Run {
         let passed_ms = STEPS_MS[self.rng.random_range(0..STEPS_MS.len())];
         self.shared.clock.advance(Duration::from_millis(passed_ms));
         self.carry_out_order();
-        self.planted.step(&self.sites[0]);
+        self.planted.step(&self.sites);
         for site in &mut self.sites {
             site.step(&self.shared)?;
         }

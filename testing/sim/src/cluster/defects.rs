@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 use ottla_broker::broker::Broker;
 use ottla_controller::Command;
 use ottla_controller::command::{AlterPartitions, IsrChange};
+use ottla_controller::image::PartitionImage;
 use ottla_protocol::types::{BrokerId, LeaderEpoch};
 use ottla_replica::assignments::assignment;
-use ottla_replica::partition::Assignment;
+use ottla_replica::partition::{Assignment, Partition};
 use ottla_replica::trust::Trust;
 use ottla_store::fake::{Objects, apply};
 use ottla_store::{Operation, Request, Response};
@@ -19,6 +20,8 @@ use super::network::Payload;
 
 /// The lag at which `LeadersShrinkAlone` drops a follower from the ISR.
 const SLOW: Duration = Duration::from_millis(100);
+/// The lag at which `SlowFollowersLeaveTheIsr` does so.
+const LAG_MAX: Duration = Duration::from_secs(2);
 /// The prefix of a Raft message that carries a snapshot: our format byte, then the message's first
 /// field.
 const SNAPSHOT: [u8; 3] = [1, 0x08, 7];
@@ -91,6 +94,14 @@ pub enum Defect {
     RestartedReplicasAreNotEligible,
     /// The metadata does not record DeleteRecords.
     DeletionsAreNotRecorded,
+    /// A follower that lags for two seconds leaves the ISR, even if `min.insync.replicas` needs it.
+    SlowFollowersLeaveTheIsr,
+    /// A broker is fenced after 1.5 seconds of silence, although nobody has configured that.
+    SilenceFencesEarly,
+    /// A leader refuses `acks=1` as soon as its lease has ended.
+    LeasesHaveNoGrace,
+    /// A new cluster issues the id that a producer of the lost cluster still has.
+    ProducerIdsAreIssuedAgain,
     /// Transaction markers on other brokers carry their append time instead of the commit
     /// timestamp.
     MarkersHaveNoStamp,
@@ -148,6 +159,10 @@ pub enum Defect {
     TableHoldsIgnoreTruncations,
     /// A link applies its source's log start offset without waiting for the copy's holds.
     LinksDeleteWithoutWaiting,
+    /// A link skips records that its source still has, and reports them as a gap.
+    LinksSkipRecords,
+    /// A link stops for a transaction's marker although no transaction is open.
+    LinksStopWithoutNeed,
     /// A backup does not notice that the log was truncated while it was copied.
     BackupsAreNotConfirmed,
     /// The manifests keep a truncated log in its first generation of objects.
@@ -173,7 +188,7 @@ pub enum Defect {
 }
 
 impl Defect {
-    pub const ALL: [Defect; 30] = [
+    pub const ALL: [Defect; 34] = [
         Defect::FollowersDoNotWaitForTheirDisk,
         Defect::FetchesNameNoEpoch,
         Defect::RestartsGoUnnoticed,
@@ -204,6 +219,10 @@ impl Defect {
         Defect::ReassignmentsIgnoreMinIsr,
         Defect::RestartedReplicasAreNotEligible,
         Defect::DeletionsAreNotRecorded,
+        Defect::SlowFollowersLeaveTheIsr,
+        Defect::SilenceFencesEarly,
+        Defect::LeasesHaveNoGrace,
+        Defect::ProducerIdsAreIssuedAgain,
     ];
     /// The defects that the [`states`] simulation detects.
     pub const FOR_STATES: [Defect; 5] = [
@@ -239,10 +258,12 @@ impl Defect {
         Defect::TheBudgetIsIgnored,
     ];
     /// The defects that the [`super::copies`] simulation detects.
-    pub const FOR_COPIES: [Defect; 16] = [
+    pub const FOR_COPIES: [Defect; 18] = [
         Defect::HoldsIgnoreTruncations,
         Defect::TableHoldsIgnoreTruncations,
         Defect::LinksDeleteWithoutWaiting,
+        Defect::LinksSkipRecords,
+        Defect::LinksStopWithoutNeed,
         Defect::BackupsAreNotConfirmed,
         Defect::TruncationsAreForgotten,
         Defect::EarlierStartsAreIgnored,
@@ -264,6 +285,17 @@ impl Defect {
         matches!(
             self,
             Defect::RestartedReplicasAreNotEligible | Defect::DeletionsAreNotRecorded
+        )
+    }
+
+    /// Whether the defect shows only in the seeds of `slowness.rs`.
+    pub(super) fn needs_mild_faults(self) -> bool {
+        matches!(
+            self,
+            Defect::SlowFollowersLeaveTheIsr
+                | Defect::SilenceFencesEarly
+                | Defect::LeasesHaveNoGrace
+                | Defect::ProducerIdsAreIssuedAgain
         )
     }
 
@@ -291,7 +323,9 @@ impl Defect {
     /// steps.
     pub(super) fn apply_to_broker(self, broker: &Arc<Broker>, is_round: bool, now: Instant) {
         let image = broker.metadata.image();
-        let epoch_of = |id| Some((id, image.brokers.get(id)?.epoch));
+        if self == Defect::LeasesHaveNoGrace {
+            broker.replicas.lease.set_grace(Duration::ZERO);
+        }
         for replica in broker.replicas.partitions.all() {
             let topic = image.topics.by_id(replica.topic_id);
             let known = topic.and_then(|topic| topic.partition(replica.index));
@@ -310,23 +344,18 @@ impl Defect {
                 }
                 Defect::FollowersJoinEarly if is_round => {
                     let replicas = known.replicas.iter().copied();
-                    let alive = replicas.filter(|id| image.brokers.is_alive(*id));
-                    let change = IsrChange {
-                        topic_id: replica.topic_id,
-                        partition: replica.index,
-                        leader_epoch: known.leader_epoch,
-                        partition_epoch: known.partition_epoch,
-                        isr: alive.filter_map(epoch_of).collect(),
-                    };
-                    if let Some((broker_id, broker_epoch)) = epoch_of(known.leader)
-                        && change.isr.len() > known.isr.len()
-                    {
-                        let command = Command::AlterPartitions(AlterPartitions {
-                            broker_id,
-                            broker_epoch,
-                            partitions: vec![change],
-                        });
-                        broker.controller.submit(command, Box::new(drop));
+                    let isr = Vec::from_iter(replicas.filter(|id| image.brokers.is_alive(*id)));
+                    if isr.len() > known.isr.len() {
+                        propose_isr(broker, &replica, known, &isr);
+                    }
+                }
+                Defect::SlowFollowersLeaveTheIsr if is_round => {
+                    let mut isr = known.isr.clone();
+                    for (follower, lag) in replica.lags(now) {
+                        isr.retain(|id| *id != follower || lag < LAG_MAX);
+                    }
+                    if isr.len() < known.isr.len() {
+                        propose_isr(broker, &replica, known, &isr);
                     }
                 }
                 _ => {}
@@ -377,6 +406,28 @@ impl Defect {
             _ => true,
         }
     }
+}
+
+/// Asks the controller for an ISR that the leader itself has not chosen.
+fn propose_isr(broker: &Broker, replica: &Partition, known: &PartitionImage, isr: &[BrokerId]) {
+    let image = broker.metadata.image();
+    let epoch_of = |id: &BrokerId| Some((*id, image.brokers.get(*id)?.epoch));
+    let Some((broker_id, broker_epoch)) = epoch_of(&known.leader) else {
+        return;
+    };
+    let change = IsrChange {
+        topic_id: replica.topic_id,
+        partition: replica.index,
+        leader_epoch: known.leader_epoch,
+        partition_epoch: known.partition_epoch,
+        isr: isr.iter().filter_map(epoch_of).collect(),
+    };
+    let command = Command::AlterPartitions(AlterPartitions {
+        broker_id,
+        broker_epoch,
+        partitions: vec![change],
+    });
+    broker.controller.submit(command, Box::new(drop));
 }
 
 /// Does what an object store with this defect does with a request.

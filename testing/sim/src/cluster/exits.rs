@@ -3,15 +3,29 @@
 
 use ottla_controller::ControllerError;
 
-use super::World;
+use super::{Summary, World};
 use crate::model::Violation;
 
 impl World {
-    /// A controller may find that its log has diverged only after a voter has lost entries.
+    /// A process may end with an error only after a fault of its own disks, or after an operator
+    /// has replaced a node's data. A controller's log diverges only in the second case.
     pub(super) fn check_exit(&self, at: usize) -> Result<(), Violation> {
-        let why = &self.machines[at].ended_by;
-        if has_diverged(why) && self.summary.disks_lost + self.summary.disks_restored == 0 {
-            let what = format!("no disk was replaced, but broker {} ended: {why}", at + 1);
+        let machine = &self.machines[at];
+        let why = &machine.ended_by;
+        let Summary {
+            disks_lost,
+            disks_restored,
+            quorum_recoveries,
+            ..
+        } = self.summary;
+        let is_provoked = match has_diverged(why) {
+            true => disks_lost + disks_restored > 0,
+            false => {
+                machine.has_had_disk_fault || disks_lost + disks_restored + quorum_recoveries > 0
+            }
+        };
+        if !(why.is_empty() || is_provoked) {
+            let what = format!("broker {} ended without a cause: {why}", at + 1);
             return Err(Violation::Answer { what });
         }
         Ok(())
@@ -31,15 +45,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_exit_as_diverged_fails_the_run_unless_a_disk_was_replaced() {
+    fn an_exit_fails_the_run_unless_a_fault_explains_it() {
         let diverged = || ControllerError::Diverged { index: 41 };
-        for (error, wipes, fails) in [
-            (diverged(), false, true),
-            (diverged(), true, false),
-            (ControllerError::Stopped, false, false),
+        for (error, had_disk_fault, wipes, fails) in [
+            (diverged(), true, false, true),
+            (diverged(), false, true, false),
+            (ControllerError::Stopped, false, false, true),
+            (ControllerError::Stopped, true, false, false),
         ] {
             let mut world = World::new(1, None);
             world.found().unwrap();
+            world.machines[0].has_had_disk_fault = had_disk_fault;
             if wipes {
                 world.wipe(1);
             }

@@ -86,7 +86,7 @@ impl World {
         for at in (0..self.machines.len()).filter(|at| *at != away) {
             self.start(at);
         }
-        let give_up_at = self.clock.elapsed() + ELECTION_MAX;
+        let give_up_at = self.clock.elapsed() + ELECTION_MAX + self.added_session;
         while self.leader_marks().is_none() {
             self.step()?;
             if self.clock.elapsed() > give_up_at {
@@ -151,7 +151,7 @@ impl World {
             ]);
         let request = DeleteRecordsRequest::default().with_topics(vec![topic]);
         let frame = encode(1, DELETE_RECORDS_VERSION, &request);
-        let give_up_at = self.clock.elapsed() + ELECTION_MAX;
+        let give_up_at = self.clock.elapsed() + ELECTION_MAX + self.added_session;
         let mut sent = None;
         while self.clock.elapsed() < give_up_at {
             self.step()?;

@@ -30,6 +30,9 @@ pub(super) struct Plan {
     cuts: u32,
     clock_jumps: u32,
     slow_disks: u32,
+    narrow_links: u32,
+    /// One in this many processes starts before its name resolves.
+    stale_names: u32,
 }
 
 /// Picks a random fault interval. Returns 0 half of the time, which disables that kind of fault.
@@ -57,7 +60,19 @@ impl Plan {
             cuts: fault_interval(rng, 400),
             clock_jumps: fault_interval(rng, 1_000),
             slow_disks: fault_interval(rng, 200),
+            narrow_links: 0,
+            stale_names: 0,
         }
+    }
+
+    /// Adds the faults of the links between brokers, which only the simulation `cluster` has.
+    pub(super) fn add_link_faults(&mut self, rng: &mut StdRng) {
+        self.narrow_links = fault_interval(rng, 1_500);
+        self.stale_names = fault_interval(rng, 2);
+    }
+
+    pub(super) fn has_clock_jumps(&self) -> bool {
+        self.clock_jumps > 0
     }
 
     /// Adapts the plan to state queries, whose times are meaningless if clocks jump by an hour.
@@ -161,6 +176,7 @@ impl World {
                 (Operation::Sync, InjectedError::Io),
             ][self.rng.random_range(0..3)];
             let at = self.victim();
+            self.machines[at].has_had_disk_fault = true;
             let disks = self.machines[at].disks();
             if let Some(disk) = disks.choose(&mut self.rng) {
                 disk.inject(Injection::once(operation, error));
@@ -183,6 +199,13 @@ impl World {
             self.machines[at].slow_until = self.clock.elapsed() + Duration::from_millis(ms);
             self.summary.slow_disks += 1;
         }
+        if self.occurs(plan.narrow_links) {
+            let at = self.victim();
+            let lasts = Duration::from_millis(self.rng.random_range(500..6_000));
+            self.machines[at].narrow_until = self.clock.elapsed() + lasts;
+            self.note(format!("broker {}: narrow links for {lasts:?}", at + 1));
+            self.summary.narrow_links += 1;
+        }
         if self.occurs(plan.clock_jumps) {
             let at = self.victim();
             let error_ms = self.rng.random_range(-3_600_000..3_600_000);
@@ -198,9 +221,9 @@ impl World {
 
     /// Cuts one direction between two brokers, both directions, or all links of one broker.
     fn cut_network(&mut self) {
-        let one = self.victim();
+        let at = self.victim();
         let other = self.victim();
-        let one = self.machines[one].id;
+        let one = self.machines[at].id;
         let other = self.machines[other].id;
         let kind = self.rng.random_range(0..3);
         self.note(format!("cut of kind {kind}: {one} {other}"));
@@ -210,14 +233,32 @@ impl World {
                 self.network.cut(one, other);
                 self.network.cut(other, one);
             }
-            _ => {
-                for machine in &self.machines {
-                    self.network.cut(one, machine.id);
-                    self.network.cut(machine.id, one);
-                }
-            }
+            _ => self.isolate(at),
         }
         self.summary.cuts += 1;
+    }
+
+    /// Cuts all links of one broker to the others. Its clients still reach it.
+    pub(super) fn isolate(&self, at: usize) {
+        let id = self.machines[at].id;
+        for machine in &self.machines {
+            self.network.cut(id, machine.id);
+            self.network.cut(machine.id, id);
+        }
+    }
+
+    /// Sometimes gives a process that has just started a new address, as a pod gets one.
+    pub(super) fn maybe_change_address(&mut self, at: usize) {
+        if self.occurs(self.plan.stale_names) {
+            let lasts = Duration::from_millis(self.rng.random_range(500..6_000));
+            self.make_name_stale(at, lasts);
+        }
+    }
+
+    pub(super) fn make_name_stale(&mut self, at: usize, lasts: Duration) {
+        self.machines[at].stale_until = self.clock.elapsed() + lasts;
+        self.note(format!("broker {}: a stale name for {lasts:?}", at + 1));
+        self.summary.stale_names += 1;
     }
 
     /// Crashes all brokers at once.
@@ -339,6 +380,7 @@ impl World {
         self.note("all is calm");
         self.network.reconnect();
         self.network.set_conditions(0, 2);
+        self.plan.stale_names = 0;
         for at in 0..self.machines.len() {
             for disk in self.machines[at].disks() {
                 disk.clear_injections();
@@ -347,6 +389,8 @@ impl World {
             self.machines[at].hung_until = Duration::ZERO;
             self.machines[at].frozen_until = Duration::ZERO;
             self.machines[at].slow_until = Duration::ZERO;
+            self.machines[at].narrow_until = Duration::ZERO;
+            self.machines[at].stale_until = Duration::ZERO;
             // Partitions that went offline with a failed disk need a broker restart to come back.
             if self.summary.disk_faults + self.summary.full_disks > 0
                 && !self.machines[at].is_down()

@@ -37,6 +37,9 @@ use crate::node::Node;
 const ISR_ROUND: Duration = Duration::from_millis(500);
 /// How long a controlled shutdown waits for leadership to move.
 const LEAVE_MAX: Duration = Duration::from_secs(3);
+/// A narrow link delivers for a short time in each interval, as if a response took that long.
+const BURST_INTERVAL_MS: u128 = 3_500;
+const BURST_MS: u128 = 100;
 /// The bound on the number of flusher jobs per step.
 const JOBS_MAX: usize = 8;
 
@@ -98,6 +101,12 @@ pub(super) struct Machine {
     pub(super) frozen_until: Duration,
     /// The disk completes no sync until this time.
     pub(super) slow_until: Duration,
+    /// Replication from this broker comes in rare bursts until this time.
+    pub(super) narrow_until: Duration,
+    /// The other brokers cannot connect to this one until this time, although it reaches them.
+    pub(super) stale_until: Duration,
+    /// Whether a disk was ever full or made to fail, which may end a process.
+    pub(super) has_had_disk_fault: bool,
     /// The error that ended the last process, if any.
     pub(super) ended_by: String,
     /// The rows of the task table whose duties the world runs itself.
@@ -134,6 +143,9 @@ impl Machine {
             is_outgrown: false,
             frozen_until: Duration::ZERO,
             slow_until: Duration::ZERO,
+            narrow_until: Duration::ZERO,
+            stale_until: Duration::ZERO,
+            has_had_disk_fault: false,
             ended_by: String::new(),
             taken_over: &[],
             services: Services::default(),
@@ -155,6 +167,16 @@ impl Machine {
 
     pub(super) fn is_paused(&self) -> bool {
         self.frozen_until > self.clock.elapsed()
+    }
+
+    pub(super) fn has_stale_name(&self) -> bool {
+        self.stale_until > self.clock.elapsed()
+    }
+
+    /// Whether a narrow link holds up the followers' requests and responses at the moment.
+    pub(super) fn is_link_busy(&self) -> bool {
+        let left = self.narrow_until.saturating_sub(self.clock.elapsed());
+        left.as_millis() % BURST_INTERVAL_MS > BURST_MS
     }
 
     pub(super) fn may_start(&self) -> bool {

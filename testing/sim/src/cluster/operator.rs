@@ -111,6 +111,7 @@ impl World {
     /// Leaves only `free_bytes` on each of a machine's disks.
     pub(super) fn limit_disk(&mut self, at: usize, free_bytes: u64, lasts: Duration) {
         let machine = &mut self.machines[at];
+        machine.has_had_disk_fault = true;
         machine.full_until = Some(self.clock.elapsed() + lasts);
         for disk in machine.disks() {
             disk.set_capacity_bytes(Some(u64::MAX));
@@ -121,9 +122,10 @@ impl World {
 
     /// Makes a node that is down the only voter, and starts it.
     pub(super) fn recover_quorum_on(&mut self, survivor: usize) -> Result<(), Violation> {
+        self.summary.quorum_recoveries += 1;
         let machine = &self.machines[survivor];
         let recovered = Recovery::plan(&machine.disk, machine.id)
-            .and_then(|recovery| recovery.execute(Arc::new(machine.disk.clone())));
+            .and_then(|recovery| recovery.execute(Arc::new(machine.disk.clone()), &mut self.rng));
         recovered.map_err(|error| Violation::Answer {
             what: format!("the recovery failed: {error}"),
         })?;

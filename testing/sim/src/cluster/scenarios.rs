@@ -63,12 +63,13 @@ impl World {
         self.run_for(Duration::from_millis(200))?;
         let leader = self.leader();
         let at = leader.0 as usize - 1;
-        let lasts = 2 * HANDOVER_MAX;
+        let handover_max = HANDOVER_MAX + self.added_session;
+        let lasts = 2 * handover_max;
         match hangs {
             true => self.hang_disk(at, lasts),
             false => self.fill_disk(at, true, lasts),
         }
-        let give_up_at = self.clock.elapsed() + HANDOVER_MAX;
+        let give_up_at = self.clock.elapsed() + handover_max;
         self.run_until("hand-over", |world| {
             world.leader() != leader || world.clock.elapsed() > give_up_at
         })?;
@@ -89,7 +90,7 @@ impl World {
     fn stall_metadata_of_leader(&mut self) -> Result<(), Violation> {
         let leader = self.leader();
         let at = leader.0 as usize - 1;
-        self.fill_disk(at, false, HANDOVER_MAX);
+        self.fill_disk(at, false, HANDOVER_MAX + self.added_session);
         self.run_until("hand-over", |world| world.leader() != leader)?;
         // The record of the hand-over must first reach the former leader.
         self.run_for(Duration::from_millis(500))?;

@@ -2,11 +2,17 @@
 //! the services report. Each defect runs in a scenario that has only what shows it.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use ottla_archive::format::Manifest;
+use ottla_controller::Command;
+use ottla_controller::command::{ConfigAlteration, ConfigChange, ConfigOp};
+use ottla_controller::record::ConfigResource;
 use ottla_protocol::api::request_is_flexible;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::link::STORED_PREFIX;
 use ottla_protocol::messages::{self as api, Request as _};
 use ottla_protocol::mirror::Order;
 use ottla_protocol::private_tags::{ORDERS_TAG, REPORT_TAG};
@@ -17,6 +23,7 @@ use ottla_store::fake::{Objects, apply};
 use ottla_store::{Operation, Request, Response};
 use serde_json::Value;
 
+use super::host::SOURCE_CLIENT;
 use super::mishaps::Mishap;
 use super::oracle::{Side, TableKind, Topic};
 use super::scenario::{Overthrow, RETENTION_MS, Scenario, expiring_topic, unclean_topic};
@@ -27,6 +34,8 @@ use crate::cluster::machine::Machine;
 
 /// The client id of the backup that meets an unclean election.
 pub(super) const SLOW_BACKUP: &str = "slow-backup";
+/// The offsets that a link does not get with `LinksSkipRecords`.
+const SKIPPED: Range<i64> = 20..30;
 
 pub(super) fn scenario_for(defect: Defect) -> Scenario {
     let mut topic = expiring_topic();
@@ -71,6 +80,13 @@ pub(super) fn scenario_for(defect: Defect) -> Scenario {
             topic.table = Some(TableKind::Log);
             scenario.long_outage = Some(Side::West);
         }
+        Defect::LinksSkipRecords => topic.is_linked = true,
+        Defect::LinksStopWithoutNeed => {
+            topic.is_linked = true;
+            topic.retention_ms = None;
+            topic.is_compacted = true;
+            topic.tombstones_ms = Some(RETENTION_MS);
+        }
         Defect::HealthOmitsLosses | Defect::TablesForgetLosses | Defect::VerifyOverlooksLosses => {
             topic.table = Some(TableKind::Log);
             scenario.has_trims = true;
@@ -87,7 +103,7 @@ pub(super) fn scenario_for(defect: Defect) -> Scenario {
     scenario
 }
 
-/// The defects that act on the brokers of the east.
+/// The defects that act on the brokers.
 pub(super) struct Planted {
     defect: Option<Defect>,
     /// The highest offset up to which the copy has released the unclean topic on any broker.
@@ -129,8 +145,11 @@ impl Planted {
     }
 
     /// Overwrites the progress that the services have reported, before the brokers use it.
-    pub(super) fn step(&mut self, east: &Site) {
-        let brokers = east.world.machines.iter().filter_map(Machine::broker);
+    pub(super) fn step(&mut self, sites: &[Site]) {
+        if let (Some(Defect::LinksStopWithoutNeed), [_, west]) = (self.defect, sites) {
+            stop_link(west);
+        }
+        let brokers = sites[0].world.machines.iter().filter_map(Machine::broker);
         if self.defect == Some(Defect::HoldsAreNeverReleased) {
             for broker in brokers {
                 broker.replicas.hold.release(std::iter::empty());
@@ -162,6 +181,55 @@ impl Planted {
             }
         }
     }
+}
+
+/// Stores the key with which a link stops a topic, although no transaction is open. It does so
+/// again after the operator has resumed the link.
+fn stop_link(west: &Site) {
+    let (Some(image), Some(topic)) = (&west.image, west.topic(expiring_topic().name)) else {
+        return;
+    };
+    let resource = ConfigResource::Group(format!("{STORED_PREFIX}from-east").into());
+    let key = format!("stopped.{}", topic.id);
+    let keys = image.configs.of(&resource);
+    if keys.is_empty() || keys.contains_key(key.as_str()) {
+        return;
+    }
+    let cause = "partition 0 may lack a transaction's marker from offset 5 on";
+    west.world.command(Command::AlterConfigs {
+        resources: vec![ConfigAlteration {
+            resource,
+            change: ConfigChange::Incremental(vec![(key.into(), ConfigOp::Set(cause.into()))]),
+        }],
+        validate_only: false,
+    });
+}
+
+/// Makes a link believe that its source has removed the offsets [`SKIPPED`].
+fn hide_records(header: &Header, frame: &Bytes) -> Option<Bytes> {
+    let fetched = edit(header, frame, |response: &mut api::FetchResponse| {
+        for data in response
+            .responses
+            .iter_mut()
+            .flat_map(|it| &mut it.partitions)
+        {
+            let base_offset = data.records.as_ref().and_then(|bytes| bytes.first_chunk());
+            if base_offset.is_some_and(|bytes| SKIPPED.contains(&i64::from_be_bytes(*bytes))) {
+                data.records = Some(Bytes::new());
+                data.error_code = match data.high_watermark < SKIPPED.end {
+                    true => ErrorCode::OFFSET_NOT_AVAILABLE.0,
+                    false => ErrorCode::OFFSET_OUT_OF_RANGE.0,
+                };
+            }
+        }
+    });
+    fetched.or_else(|| {
+        edit(header, frame, |response: &mut api::ListOffsetsResponse| {
+            for data in response.topics.iter_mut().flat_map(|it| &mut it.partitions) {
+                data.offset = data.offset.max(SKIPPED.end);
+            }
+        })
+    })
 }
 
 pub(super) fn apply_to_archive(
@@ -339,6 +407,9 @@ pub(super) fn rewrite_response(defect: Defect, request: &Bytes, frame: &Bytes) -
                     }
                 }
             })
+        }
+        Defect::LinksSkipRecords if header.client_id == SOURCE_CLIENT => {
+            hide_records(&header, frame)
         }
         Defect::CopiesListNoAborts => edit(&header, frame, |response: &mut api::FetchResponse| {
             for topic in &mut response.responses {

@@ -22,6 +22,8 @@ use crate::clock::SimClock;
 
 /// The address at which a process reaches its own broker. No real socket can have it.
 pub(super) const LOOPBACK: &str = "127.0.0.1:0";
+/// The client id of a link at its source.
+pub(super) const SOURCE_CLIENT: &str = "link-at-source";
 
 /// What the processes of one machine need for their copies.
 pub(crate) struct CopyHost {
@@ -97,5 +99,5 @@ pub(super) fn client_options(
 
 fn source_options(link: &Link, timeout: Duration) -> Outcome<ClientOptions> {
     let bootstrap = link.from.split(',').map(str::to_owned).collect();
-    Ok(client_options(bootstrap, "ottla-link", timeout))
+    Ok(client_options(bootstrap, SOURCE_CLIENT, timeout))
 }

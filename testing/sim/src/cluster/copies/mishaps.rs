@@ -48,15 +48,23 @@ pub(super) enum Order {
     StopClone,
 }
 
+impl Mishap {
+    pub(super) fn of(seed: u64) -> Option<Mishap> {
+        match seed % 32 {
+            8 => Some(Mishap::LostDisks { attaches: false }),
+            12 => Some(Mishap::LostDisks { attaches: true }),
+            20 => Some(Mishap::ClonedDisks),
+            24 => Some(Mishap::LostObjects),
+            28 => Some(Mishap::NoBackups),
+            _ => None,
+        }
+    }
+}
+
 /// Gives a mishap to five of every eight exact seeds.
 pub(super) fn add(seed: u64, scenario: &mut Scenario) {
-    let mishap = match seed % 32 {
-        8 => Mishap::LostDisks { attaches: false },
-        12 => Mishap::LostDisks { attaches: true },
-        20 => Mishap::ClonedDisks,
-        24 => Mishap::LostObjects,
-        28 => Mishap::NoBackups,
-        _ => return,
+    let Some(mishap) = Mishap::of(seed) else {
+        return;
     };
     scenario.mishap = Some(mishap);
     for topic in &mut scenario.topics {

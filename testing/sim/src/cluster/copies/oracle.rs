@@ -4,7 +4,8 @@
 //! It knows what the producers were told (`oracle/ledger.rs`), and what the operator and the faults
 //! have done (`oracle/events.rs`). Every [`Reading`] of a copy must show only records that may be
 //! visible, and must lack none without a reason (`oracle/contents.rs`). The last possible reason is
-//! a loss that the copy and health both report (`oracle/reports.rs`).
+//! a loss that the copy and health both report (`oracle/reports.rs`), and that the copy
+//! could not avoid (`oracle/links.rs`).
 
 mod backups;
 mod batches;
@@ -12,6 +13,7 @@ mod contents;
 mod events;
 mod iceberg;
 mod ledger;
+mod links;
 mod reports;
 #[cfg(test)]
 mod tests;
@@ -24,6 +26,7 @@ pub(crate) use batches::{AbortedTransaction, committed_rows};
 pub(crate) use events::{Events, Trim};
 pub(crate) use iceberg::TableFolder;
 pub(crate) use ledger::{Ledger, Origin, Outcome};
+pub(crate) use links::{GapKind, LinkGap};
 pub(crate) use reports::{Claim, CopyKind, Health, Loss, Problem};
 
 /// One of the two clusters. The producers begin in the east, and the west has the link.
@@ -77,6 +80,9 @@ pub(crate) struct Topic {
     pub(crate) copy_retention_ms: Option<i64>,
     pub(crate) table: Option<TableKind>,
 }
+
+/// A retention that outlasts all faults and pauses, so that a link has no reason to miss a record.
+pub(crate) const LONG_RETENTION_MS: i64 = 45_000;
 
 /// A topic and a partition.
 pub(crate) type Place = (&'static str, i32);
@@ -154,6 +160,7 @@ pub(crate) struct Oracle {
     backups: BTreeMap<(Archive, i64), Backup>,
     /// All losses that a manifest, a table or a link has ever named.
     recorded_losses: Vec<Loss>,
+    link_gaps: Vec<LinkGap>,
     /// The readings that [`Oracle::check_earlier_readings`] will check.
     earlier_readings: Vec<Reading>,
     /// The Avro files of tables by their locations. They never change, and parsing them is slow.

@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 
 use super::avoided;
 use super::mishaps::{self, Mishap};
-use super::oracle::{Side, TableKind, Topic};
+use super::oracle::{LONG_RETENTION_MS, Side, TableKind, Topic};
 
 /// It is shorter than an outage of a store, so that only the holds keep the records.
 pub(super) const RETENTION_MS: i64 = 4_000;
@@ -111,9 +111,17 @@ impl Scenario {
         let has_link = has_failover || kind == 0 || rng.random_ratio(2, 3);
         let mut topics = topics(rng, is_unclean);
         for topic in &mut topics {
-            // A link has no hold at its source.
+            // A link has no hold at its source. In an exact seed, the source therefore keeps its
+            // tombstones, and its records for longer than the link can be held up.
+            if is_exact && has_link && Mishap::of(seed).is_none() {
+                topic.tombstones_ms = None;
+                if topic.is_tiered {
+                    topic.retention_ms = Some(LONG_RETENTION_MS);
+                }
+            }
             let keeps_all = topic.retention_ms.is_none() && !topic.is_compacted;
-            topic.is_linked = has_link && (keeps_all || !is_exact);
+            let outlasts_faults = topic.retention_ms.is_none_or(|ms| ms >= LONG_RETENTION_MS);
+            topic.is_linked = has_link && (outlasts_faults || !is_exact);
             topic.copy_keeps_all &= topic.is_linked;
             // These seeds fail back, after a planned and after a forced failover.
             if matches!(seed % 32, 10 | 22) && keeps_all && !topic.allows_unclean {

@@ -210,6 +210,7 @@ impl Site {
             self.note_metadata(&image, shared);
             self.image = Some(image);
         }
+        self.sample_log_starts(shared);
         if self.world.summary.steps.is_multiple_of(SAMPLE_STEPS) {
             self.sample_replicas(shared);
             if shared.scenario.has_deletions {
@@ -275,6 +276,23 @@ impl Site {
         for topic in image.topics.iter() {
             for index in 0..topic.partitions.len() as i32 {
                 self.note_unclean_event(topic, index, true, shared);
+            }
+        }
+    }
+
+    /// Tells the oracle how far the topics that a link may read have been trimmed.
+    fn sample_log_starts(&self, shared: &Shared) {
+        let now_ms = shared.now_ms();
+        let events = &mut shared.oracle.lock().events;
+        for topic in shared.scenario.topics.iter().filter(|it| it.is_linked) {
+            let brokers = self.world.machines.iter().filter_map(Machine::broker);
+            for hosted in brokers.filter_map(|it| it.replicas.partitions.topic(topic.name)) {
+                for replica in hosted.partitions.iter().flatten() {
+                    if let Ok(marks) = replica.marks() {
+                        let place = (topic.name, replica.index);
+                        events.note_log_start(self.side, place, marks.log_start_offset.0, now_ms);
+                    }
+                }
             }
         }
     }

@@ -23,7 +23,9 @@ use super::reads::find_topic_id;
 use super::{Command, Operator, TIMEOUT, addresses, table_setting};
 use crate::cluster::copies::defects::SLOW_BACKUP;
 use crate::cluster::copies::host::client_options;
-use crate::cluster::copies::oracle::{Archive, Finding, Place, Side, Topic, Trim, Verdict};
+use crate::cluster::copies::oracle::{
+    Archive, Finding, LONG_RETENTION_MS, Place, Side, Topic, Trim, Verdict,
+};
 use crate::cluster::copies::scenario::{RETENTION_MS, unclean_topic};
 use crate::cluster::copies::site::RESTORED;
 
@@ -178,7 +180,9 @@ impl Operator {
 
     fn change_retention(&mut self) -> Verdict {
         let name = self
-            .any_topic(Side::East, |it| it.retention_ms.is_some())?
+            .any_topic(Side::East, |it| {
+                it.retention_ms.is_some_and(|ms| ms < LONG_RETENTION_MS)
+            })?
             .name;
         let retention_ms = self.rng.random_range(3_000..2 * RETENTION_MS);
         let mut oracle = self.shared.oracle.lock();

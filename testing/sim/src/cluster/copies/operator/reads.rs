@@ -8,6 +8,7 @@ use ottla_client::cluster::{Cluster, accepted, topic_name};
 use ottla_client::health::find_problems;
 use ottla_client::state::Remote;
 use ottla_link::admin;
+use ottla_link::gaps::Missed;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::health::COPIES_UNCHECKED;
 use ottla_protocol::messages as api;
@@ -23,8 +24,8 @@ use super::{Command, Operator};
 use crate::cluster::Defect;
 use crate::cluster::copies::defects::forget_losses;
 use crate::cluster::copies::oracle::{
-    AbortedTransaction, Claim, Content, CopyKind, Finding, Health, Loss, Oracle, Problem, Reading,
-    Row, Side, TableFolder, TableKind, Topic, Verdict, committed_rows,
+    AbortedTransaction, Claim, Content, CopyKind, Finding, GapKind, Health, LinkGap, Loss, Oracle,
+    Problem, Reading, Row, Side, TableFolder, TableKind, Topic, Verdict, committed_rows,
 };
 use crate::cluster::copies::shared::tables_url;
 use crate::cluster::copies::site::BROKERS;
@@ -331,12 +332,20 @@ impl Operator {
         let name = link_name(side);
         if admin::names(cluster)?.contains(&name) {
             for gap in admin::status(cluster, &name)?.gaps {
-                self.shared.oracle.lock().note_loss(Loss {
-                    side,
-                    copy: CopyKind::Link,
-                    topic: gap.topic,
-                    partition: gap.partition,
-                    offsets: gap.offsets,
+                self.shared.oracle.lock().note_link_gap(LinkGap {
+                    kind: match gap.missed {
+                        Missed::Records => GapKind::Removed,
+                        Missed::Inherited => GapKind::Inherited,
+                        Missed::Tombstones | Missed::Replacements => GapKind::Doubt,
+                    },
+                    found_ms: gap.found_ms,
+                    loss: Loss {
+                        side,
+                        copy: CopyKind::Link,
+                        topic: gap.topic,
+                        partition: gap.partition,
+                        offsets: gap.offsets,
+                    },
                 });
             }
         }

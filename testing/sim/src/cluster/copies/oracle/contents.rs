@@ -114,6 +114,7 @@ impl Oracle {
             Content::Table(_) => CopyKind::Table,
             Content::Log | Content::Backup | Content::SetAside => CopyKind::Link,
         };
+        self.check_link_gaps(reading)?;
         let mut missed = 0;
         for (record, route) in self.lacking(reading, true) {
             let is_held = log.rows.iter().any(|row| row.id == record.id);
@@ -135,7 +136,9 @@ impl Oracle {
                 continue;
             }
             let is_explained = match copy {
-                CopyKind::Link => is_linked && is_recorded,
+                CopyKind::Link => {
+                    is_linked && is_recorded && !self.is_only_doubted(reading, record)
+                }
                 _ => is_recorded || self.has_stopped(health, copy, topic),
             };
             if !is_explained {

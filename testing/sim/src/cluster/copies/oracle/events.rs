@@ -40,9 +40,25 @@ pub(crate) struct Events {
     /// The topics that the failback has truncated in the east, or deleted to copy them again.
     pub(crate) replaced: BTreeSet<&'static str>,
     pub(crate) has_acknowledged_losses: bool,
+    /// Each new maximum of the log start offsets of a partition's replicas, after its time.
+    log_starts: BTreeMap<(Side, Place), Vec<(i64, i64)>>,
 }
 
 impl Events {
+    pub(crate) fn note_log_start(&mut self, side: Side, place: Place, offset: i64, now_ms: i64) {
+        let starts = self.log_starts.entry((side, place)).or_default();
+        if starts.last().map_or(0, |(_, highest)| *highest) < offset {
+            starts.push((now_ms, offset));
+        }
+    }
+
+    /// Returns the offset below which a cluster had removed a partition's records by that time.
+    pub(super) fn log_start_at(&self, side: Side, place: Place, time_ms: i64) -> i64 {
+        let mut starts = self.log_starts.get(&(side, place)).into_iter().flatten();
+        let last = starts.rfind(|(ms, _)| *ms <= time_ms);
+        last.map_or(0, |(_, offset)| *offset)
+    }
+
     /// Returns the time from which an archive must still restore, if it may have been pruned.
     pub(super) fn kept_from_ms(&self, side: Side, now_ms: i64) -> Option<i64> {
         let by_brokers = self.keep_ms.map(|keep_ms| now_ms - keep_ms);

@@ -6,7 +6,7 @@ use std::ops::Range;
 use serde_json::Value;
 
 use super::backups::list;
-use super::{Finding, Oracle, Reading, Side, Verdict};
+use super::{Finding, LONG_RETENTION_MS, Oracle, Reading, Side, Verdict};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CopyKind {
@@ -145,13 +145,13 @@ impl Oracle {
         let topic = self.find_topic(name).unwrap_or_default();
         let is_mirror = topic.is_linked && (side == Side::West || events.failback_ms.is_some());
         // A link has no hold at its source.
-        let has_source_compaction = is_mirror && topic.is_compacted;
+        let has_source_compaction = is_mirror && topic.tombstones_ms.is_some();
         match copy {
             _ if events.is_unclean_anywhere(name) || events.is_replaced(side, name) => true,
             CopyKind::Tier => false,
             CopyKind::Link => {
                 has_source_compaction
-                    || topic.retention_ms.is_some()
+                    || topic.retention_ms.is_some_and(|ms| ms < LONG_RETENTION_MS)
                     || (side == Side::East && topic.copy_retention_ms.is_some())
                     || events.is_trimmed(side.other(), name)
             }
@@ -164,23 +164,22 @@ impl Oracle {
     /// Whether health names a copy of a topic as failing, and the run has a reason for it to stop.
     pub(crate) fn has_stopped(&self, health: &Health, copy: CopyKind, name: &str) -> bool {
         let events = &self.events;
-        let topic = self.find_topic(name).unwrap_or_default();
-        let may_stop = match copy {
+        let may_stop = |text: &str| match copy {
             CopyKind::Archive | CopyKind::Tier => false,
             CopyKind::Table => {
                 events.is_unclean(health.side, name) || events.is_replaced(health.side, name)
             }
-            // A compaction that removes tombstones also removes transaction markers.
             CopyKind::Link => {
                 events.is_unclean_anywhere(name)
                     || events.deleted.contains(name)
-                    || topic.tombstones_ms.is_some()
+                    || self.may_lack_marker(name, text)
             }
         };
         let names_it = |problem: &Problem| {
-            problem.id.ends_with("_failing") && problem.of.iter().any(|text| text.contains(name))
+            let mut texts = problem.of.iter();
+            problem.id.ends_with("_failing") && texts.any(|it| it.contains(name) && may_stop(it))
         };
-        may_stop && health.problems_of(copy).any(names_it)
+        health.problems_of(copy).any(names_it)
     }
 
     /// Whether health names a table as failing, and a failback may have truncated its log among the

@@ -401,3 +401,63 @@ fn only_a_table_may_stop_after_an_unclean_event_if_health_names_it_and_the_log_h
     let claim = oracle.check_claim(CopyKind::Archive, &[archive], 2, Claim::Sound);
     assert_finds(claim, "verify says Sound");
 }
+
+/// Checks a copy that has the rows from `first_row` on. Its link has reported the offsets below
+/// `end`, when the source began at `source_start`.
+fn check_gap(kind: GapKind, end: i64, first_row: usize, source_start: i64) -> Verdict<u64> {
+    let (mut oracle, rows) = three_records();
+    oracle.topics[0].retention_ms = None;
+    let events = &mut oracle.events;
+    events.note_log_start(Side::East, PLACE, source_start, 5_000);
+    events.note_log_start(Side::East, PLACE, 3, 7_000);
+    let loss = Loss {
+        side: Side::West,
+        copy: CopyKind::Link,
+        offsets: 0..end,
+        ..loss_of_first_record()
+    };
+    let mut health = Health::new(Side::West, Vec::new());
+    health.standing = vec![loss.clone()];
+    oracle.note_link_gap(LinkGap {
+        loss,
+        kind,
+        found_ms: 6_000,
+    });
+    let mut log = reading(Content::Log, &rows[first_row..]);
+    log.side = Side::West;
+    oracle.check_complete(&log, &log, &health)
+}
+
+#[test]
+fn a_link_may_skip_and_report_only_what_its_source_had_removed_by_then() {
+    assert_eq!(check_gap(GapKind::Removed, 2, 2, 2), Ok(2));
+    assert_finds(check_gap(GapKind::Removed, 2, 2, 1), "a link skipped");
+    assert_finds(check_gap(GapKind::Removed, 2, 1, 2), "although its link");
+    assert_finds(check_gap(GapKind::Doubt, 2, 2, 2), "without saying so");
+}
+
+#[test]
+fn a_link_may_stop_for_a_purged_marker_only_inside_a_transaction() {
+    let (mut oracle, _) = three_records();
+    oracle.topics[0].tombstones_ms = Some(1_000);
+    for (number, offset) in [(0, 3), (1, 6)] {
+        let origin = Origin {
+            transaction: Some(number),
+            ..PLAIN
+        };
+        let row = send(&mut oracle, origin, offset);
+        oracle.ledger.acknowledge(&[row.id], offset, row.id);
+    }
+    let check = |cause: &str| {
+        let problem = Problem {
+            id: "link_failing".to_owned(),
+            of: vec![format!("{}: {cause}", PLACE.0)],
+        };
+        oracle.check_health(&Health::new(Side::West, vec![problem]))
+    };
+    let at = |from| format!("partition 0 may lack a transaction's marker from offset {from} on");
+    assert_eq!(check(&at(4)), Ok(()));
+    assert_finds(check(&at(3)), "still reports");
+    assert_finds(check(&at(6)), "still reports");
+    assert_finds(check("the source was truncated"), "still reports");
+}
