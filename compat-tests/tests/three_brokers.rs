@@ -11,7 +11,7 @@ use ottla_testkit::broker::{Broker, Settings, ottla_binary};
 use ottla_testkit::ports::free_port;
 use ottla_testkit::process::tracer_of;
 use ottla_testkit::require;
-use ottla_testkit::wait::{eventually, pace, until_true};
+use ottla_testkit::wait::{eventually, let_pass, pace, until_true};
 use rdkafka::consumer::Consumer as _;
 use std::process::{Child, Command};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -101,6 +101,23 @@ fn leaders_that_die_freeze_or_stop_cost_nothing_acknowledged() -> Result<()> {
         cluster.take(number)?.kill()?;
     }
     cluster.check_replicas(TOPIC, PARTITIONS)
+}
+
+#[test]
+fn a_freeze_of_three_seconds_changes_no_leader() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let cluster = Cluster::start(folder.path(), 3)?;
+    client::create_topic(&cluster.bootstrap, TOPIC, 1, &[])?;
+    cluster.wait_until_whole(TOPIC)?;
+    let leader = cluster.places(TOPIC)?[0].leader;
+    signal(cluster.pid(leader)?, "-STOP")?;
+    let_pass(Duration::from_secs(3));
+    signal(cluster.pid(leader)?, "-CONT")?;
+    let records = [client::value_record(b"v")];
+    client::produce(&cluster.bootstrap, TOPIC, 0, &records, &[("acks", "all")])?;
+    cluster.wait_until_whole(TOPIC)?;
+    ensure!(cluster.places(TOPIC)?[0].leader == leader);
+    Ok(())
 }
 
 #[test]
