@@ -58,7 +58,7 @@ pub struct ReplicaManager {
     pub throttles: Arc<Throttles>,
     pub isr_changes: Arc<IsrChanges>,
     pub lease: Arc<Lease>,
-    pub(crate) partition_context: Arc<PartitionContext>,
+    pub partition_context: Arc<PartitionContext>,
     pub(crate) last_run: LastRun,
     /// Set during startup, while `partitions` is still incomplete.
     pub opening: Arc<AtomicBool>,

@@ -17,8 +17,7 @@ use ottla_storage::log::is_later_sequence;
 use parking_lot::Mutex;
 
 use super::refused::{PRODUCERS_MAX, check_first_sequence};
-use super::{Inner, Partition, PartitionError};
-use crate::manager::ReplicaManager;
+use super::{Inner, Partition, PartitionContext, PartitionError};
 use crate::metadata::{MetadataCache, TopicKey};
 
 /// How long a rejected batch holds back later ones. Its client may have given it up.
@@ -95,7 +94,7 @@ fn is_foreign(id: ProducerId, next: ProducerId) -> bool {
     !(next.0 - OWN_PRODUCER_IDS..next.0).contains(&id.0)
 }
 
-impl ReplicaManager {
+impl PartitionContext {
     /// Notes a batch that was rejected because this broker does not have its partition, so that the
     /// producer's next batch cannot overtake it if the partition appears.
     pub fn note_not_hosted(
@@ -108,16 +107,16 @@ impl ReplicaManager {
         if !header.producer_id.is_some() || header.base_sequence < 0 {
             return;
         }
+        let first_batches = &self.first_batches;
         let topic = match topic {
             TopicKey::Name(name) if topic_name::validate(name).is_err() => return,
             TopicKey::Name(_) => topic.clone(),
             // The retry of a batch for a deleted topic goes to the next topic of that name.
-            TopicKey::Id(id) => match self.metadata.image().topics.deletion(*id) {
+            TopicKey::Id(id) => match first_batches.metadata.image().topics.deletion(*id) {
                 Some(deletion) => TopicKey::Name(Arc::clone(&deletion.name)),
                 None => topic.clone(),
             },
         };
-        let first_batches = &self.partition_context.first_batches;
         first_batches.note(Key::new(topic, index, header), header.base_sequence, now);
     }
 }

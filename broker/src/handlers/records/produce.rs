@@ -247,8 +247,8 @@ fn append_all(
                 }
                 Err((error, leader)) => {
                     if let Some(header) = records.header(asked) {
-                        let replicas = &ctx.broker.replicas;
-                        replicas.note_not_hosted(&key, asked.index, &header, ctx.now);
+                        let context = &ctx.broker.replicas.partition_context;
+                        context.note_not_hosted(&key, asked.index, &header, ctx.now);
                     }
                     Outcome::not_hosted(ctx, asked.index, error, leader)
                 }
