@@ -734,7 +734,13 @@ impl World {
                     if line == (slow, Channel::Markers) && self.clock.elapsed() < until {
                         continue;
                     }
-                    txn_sender.step(me, line, self.reachability(id, machine), defect)?;
+                    let mut other = self.reachability(id, machine);
+                    if let (Some(other), Some(Defect::UnreachableBrokersLead)) =
+                        (&mut other, defect)
+                    {
+                        other.hears |= kind == Channel::Balancer;
+                    }
+                    txn_sender.step(me, line, other, defect)?;
                 }
             }
         }

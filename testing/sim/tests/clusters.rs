@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_sim::cluster::states::{self, Counts};
-use ottla_sim::cluster::{self, Defect, Summary, bank, copies, queue, tier};
+use ottla_sim::cluster::{self, Defect, Failure, Summary, bank, copies, queue, tier};
 
 /// The number of seeds in the long tier. The coverage thresholds are stated for this number.
 const SEEDS: u64 = 145;
@@ -63,6 +63,11 @@ fn whatever_happens_to_a_cluster_it_keeps_every_promise_and_heals() {
             met.upgrades += ran.upgrades;
             met.machines_kept_away += ran.machines_kept_away;
             met.failovers_after_deletions += ran.failovers_after_deletions;
+            met.narrow_links += ran.narrow_links;
+            met.stale_names += ran.stale_names;
+            met.mild_faults += ran.mild_faults;
+            met.early_shrinks += ran.early_shrinks;
+            met.clusters_replaced += ran.clusters_replaced;
             met.leaderships += ran.leaderships;
             met.streams.sent_ahead += ran.streams.sent_ahead;
             met.streams.cut_by_epochs += ran.streams.cut_by_epochs;
@@ -98,6 +103,10 @@ fn whatever_happens_to_a_cluster_it_keeps_every_promise_and_heals() {
         met.reassignments,
         met.full_disks,
         met.hung_disks,
+        met.narrow_links,
+        met.stale_names,
+        met.mild_faults,
+        met.early_shrinks,
     ];
     // A change of the simulation changes which seeds have these, so their threshold is low.
     let rare = [
@@ -109,6 +118,7 @@ fn whatever_happens_to_a_cluster_it_keeps_every_promise_and_heals() {
         met.upgrades,
         met.machines_kept_away,
         met.failovers_after_deletions,
+        met.clusters_replaced,
     ];
     assert!(
         counts.iter().all(|count| u64::from(*count) > share(50))
@@ -129,29 +139,29 @@ fn whatever_happens_to_a_cluster_it_keeps_every_promise_and_heals() {
 /// the seed to put here.
 fn first_tried(defect: Defect) -> Option<u64> {
     match defect {
-        Defect::CheckpointsHaveNoTopicIds
-        | Defect::CutsGoByMarkers
+        Defect::CutsGoByMarkers
         | Defect::FinishedRangesAreNotStored
         | Defect::LocksEndEarly
         | Defect::OneAckIsEnough
-        | Defect::WindowsAreNotTold => Some(1),
+        | Defect::SilentBrokersAreNotFenced => Some(1),
         Defect::DeletedRecordsStay
-        | Defect::EmptyDisksVote
         | Defect::FollowersDeleteCommitted
+        | Defect::FollowersJoinEarly
+        | Defect::LogsAreNotCompared
+        | Defect::OffsetsAreCommittedBeside
         | Defect::SnapshotsMissNewMembers => Some(2),
-        Defect::RestartsGoUnnoticed
-        | Defect::RestoredVotersElect
-        | Defect::StaleJournalsAreReplayed => Some(3),
-        Defect::DeletionsAreNotRecorded => Some(4),
-        Defect::LeasesCountFromHearing => Some(5),
-        Defect::FollowersKeepTheirOwnTimes | Defect::TombstonesExpireAlone => Some(6),
-        Defect::BrokerIdsAreTrusted
-        | Defect::ProposedFollowersDoNotCount
+        Defect::CheckpointsHaveNoTopicIds => Some(4),
+        Defect::EmptyDisksVote
+        | Defect::FollowersKeepTheirOwnTimes
+        | Defect::TombstonesExpireAlone => Some(6),
+        Defect::ProposedFollowersDoNotCount
         | Defect::RestartedReplicasAreNotEligible
+        | Defect::RestartsGoUnnoticed
         | Defect::SickDisksKeepLeading => Some(7),
-        Defect::AnybodyMayLead => Some(36),
+        Defect::BrokerIdsAreTrusted | Defect::LeasesCountFromHearing => Some(8),
+        Defect::StaleJournalsAreReplayed => Some(11),
+        Defect::AnybodyMayLead => Some(16),
         Defect::StaleProposalsCount => Some(40),
-        Defect::ReassignmentsIgnoreMinIsr => Some(218),
         _ => None,
     }
 }
@@ -161,13 +171,51 @@ fn seeds_for(defect: Defect, end: u64) -> impl Iterator<Item = u64> {
     first_tried(defect).into_iter().chain(0..end)
 }
 
+/// Returns a part of the violation by which the cluster simulation must find a defect.
+fn violation_of(defect: Defect) -> &'static str {
+    match defect {
+        Defect::FollowersDoNotWaitForTheirDisk => "was durable",
+        Defect::EmptyDisksVote | Defect::RestoredVotersElect => "lacks metadata that is committed",
+        Defect::FoundersDoNotListen => "has formed a second cluster",
+        Defect::SecondClustersKeepRunning => "runs a second cluster",
+        Defect::RestartsGoUnnoticed
+        | Defect::SnapshotsMissNewMembers
+        | Defect::EmptyElrsNeverElect => "not whole again",
+        Defect::OneAckIsEnough | Defect::ProducerIdsAreIssuedAgain => "forgot a sequence",
+        Defect::OneReplicaIsEnough => "only one replica",
+        Defect::MarkersHaveNoGeneration => "a torn transaction",
+        Defect::OffsetsAreCommittedBeside => ") beside ",
+        Defect::LeasesCountFromHearing => "is fenced, and still has its lease",
+        Defect::SilentBrokersAreNotFenced => "is not replaced",
+        Defect::FollowersDeleteCommitted => "Lost {",
+        Defect::StaleJournalsAreReplayed => "on the copy, key",
+        Defect::CheckpointsHaveNoTopicIds => "has recreated to its high watermark",
+        Defect::SickDisksKeepLeading => "no hand-over",
+        Defect::ReassignmentsIgnoreMinIsr => "below min.insync.replicas",
+        Defect::RestartedReplicasAreNotEligible => "waits for broker",
+        Defect::DeletionsAreNotRecorded => "was deleted before",
+        Defect::SlowFollowersLeaveTheIsr => "a narrow link has shrunk an ISR",
+        Defect::SilenceFencesEarly | Defect::LeasesHaveNoGrace => "a write with acks=",
+        Defect::UnreachableBrokersLead => "although nobody can reach it",
+        // The other defects let a replica that lacks committed records into the ISR.
+        _ => "is in the ISR of",
+    }
+}
+
+fn has_violation(failure: &Failure, expected: &str) -> bool {
+    failure.violation.to_string().contains(expected)
+}
+
 #[test]
 fn a_rule_that_is_broken_on_purpose_shows() {
     let missed = Mutex::new(Vec::new());
     in_parallel(Defect::ALL.len() as u64, |number| {
         let defect = Defect::ALL[number as usize];
         let mut seeds = seeds_for(defect, FOUND_WITHIN);
-        let found = seeds.find(|seed| cluster::run(*seed, Some(defect)).is_err());
+        let found = seeds.find(|seed| {
+            let ran = cluster::run(*seed, Some(defect));
+            ran.is_err_and(|failure| has_violation(&failure, violation_of(defect)))
+        });
         println!("{defect:?}: world {found:?}");
         if found.is_none() {
             missed.lock().unwrap().push(defect);
@@ -218,8 +266,17 @@ fn a_state_at_any_cut_equals_a_plain_replay_or_is_refused_rightly() {
 fn a_rule_of_states_that_is_broken_on_purpose_shows() {
     in_parallel(Defect::FOR_STATES.len() as u64, |number| {
         let defect = Defect::FOR_STATES[number as usize];
-        let found =
-            seeds_for(defect, FOUND_WITHIN).find(|seed| states::run(*seed, Some(defect)).is_err());
+        let expected = match defect {
+            Defect::MarkersHaveNoStamp => "does not name",
+            Defect::CompactionIgnoresTheWindow => "OutsideWindow",
+            Defect::WindowsAreNotTold => "answered, but partition",
+            // The state has other records than a replay.
+            _ => "lacks [(",
+        };
+        let found = seeds_for(defect, FOUND_WITHIN).find(|seed| {
+            let ran = states::run(*seed, Some(defect));
+            ran.is_err_and(|failure| has_violation(&failure, expected))
+        });
         println!("{defect:?}: world {found:?}");
         assert!(found.is_some(), "not noticed: {defect:?}");
     });
@@ -356,7 +413,7 @@ fn each_check_of_a_share_group_fails_when_its_rule_is_broken_on_purpose() {
         };
         let found = seeds_for(defect, 40).find(|seed| {
             let ran = queue::run(*seed, Some(defect));
-            ran.is_err_and(|failure| failure.violation.to_string().contains(expected))
+            ran.is_err_and(|failure| has_violation(&failure, expected))
         });
         println!("{defect:?}: world {found:?}");
         assert!(found.is_some(), "not noticed: {defect:?}");
@@ -423,7 +480,7 @@ fn each_check_of_a_tier_fails_when_its_rule_is_broken_on_purpose() {
         };
         let found = seeds_for(defect, 20).find(|seed| {
             let ran = tier::run(*seed, Some(defect));
-            ran.is_err_and(|failure| failure.violation.to_string().contains(expected))
+            ran.is_err_and(|failure| has_violation(&failure, expected))
         });
         println!("{defect:?}: world {found:?}");
         assert!(found.is_some(), "not noticed: {defect:?}");
@@ -510,6 +567,8 @@ fn each_check_of_copies_fails_when_its_rule_is_broken_on_purpose() {
             Defect::HoldsIgnoreTruncations
             | Defect::TableHoldsIgnoreTruncations
             | Defect::LinksDeleteWithoutWaiting => "that its hold did not keep",
+            Defect::LinksSkipRecords => "but a link skipped",
+            Defect::LinksStopWithoutNeed => "without saying so",
             Defect::BackupsAreNotConfirmed | Defect::TruncationsAreForgotten => "the backup at",
             Defect::HealthOmitsLosses => "that health does not report",
             Defect::TablesForgetLosses => "without saying so",
@@ -524,7 +583,7 @@ fn each_check_of_copies_fails_when_its_rule_is_broken_on_purpose() {
         };
         let found = seeds_for(defect, 6).find(|seed| {
             let ran = copies::run(*seed, Some(defect));
-            ran.is_err_and(|failure| failure.violation.to_string().contains(expected))
+            ran.is_err_and(|failure| has_violation(&failure, expected))
         });
         let seed = found.unwrap_or_else(|| panic!("not noticed: {defect:?}"));
         println!("{defect:?}: world {seed}");

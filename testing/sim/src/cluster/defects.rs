@@ -100,6 +100,8 @@ pub enum Defect {
     SilenceFencesEarly,
     /// A leader refuses `acks=1` as soon as its lease has ended.
     LeasesHaveNoGrace,
+    /// A restarted broker counts as reachable before its name resolves.
+    UnreachableBrokersLead,
     /// A new cluster issues the id that a producer of the lost cluster still has.
     ProducerIdsAreIssuedAgain,
     /// Transaction markers on other brokers carry their append time instead of the commit
@@ -188,7 +190,7 @@ pub enum Defect {
 }
 
 impl Defect {
-    pub const ALL: [Defect; 34] = [
+    pub const ALL: [Defect; 35] = [
         Defect::FollowersDoNotWaitForTheirDisk,
         Defect::FetchesNameNoEpoch,
         Defect::RestartsGoUnnoticed,
@@ -222,6 +224,7 @@ impl Defect {
         Defect::SlowFollowersLeaveTheIsr,
         Defect::SilenceFencesEarly,
         Defect::LeasesHaveNoGrace,
+        Defect::UnreachableBrokersLead,
         Defect::ProducerIdsAreIssuedAgain,
     ];
     /// The defects that the [`states`] simulation detects.
@@ -295,6 +298,7 @@ impl Defect {
             Defect::SlowFollowersLeaveTheIsr
                 | Defect::SilenceFencesEarly
                 | Defect::LeasesHaveNoGrace
+                | Defect::UnreachableBrokersLead
                 | Defect::ProducerIdsAreIssuedAgain
         )
     }

@@ -178,6 +178,16 @@ impl World {
         let mut replicas: Vec<BrokerId> = self.machines.iter().map(|machine| machine.id).collect();
         replicas.shuffle(&mut self.rng);
         replicas.truncate(self.rng.random_range(2..=3));
+        let is_careless = self.defect == Some(Defect::ReassignmentsIgnoreMinIsr);
+        if is_careless {
+            // The defect matters only if the move keeps a replica that is not in sync.
+            let partition = &topic.partitions[0];
+            let mut behind = partition.replicas.iter();
+            match behind.find(|id| !partition.isr.contains(id)) {
+                Some(id) if partition.isr.len() == 2 => replicas = vec![partition.leader, *id],
+                _ => return,
+            }
+        }
         self.note(format!("{} is to move to {replicas:?}", topic.name));
         let min_isr = |op: ConfigOp| Command::AlterConfigs {
             resources: vec![ConfigAlteration {
@@ -186,7 +196,6 @@ impl World {
             }],
             validate_only: false,
         };
-        let is_careless = self.defect == Some(Defect::ReassignmentsIgnoreMinIsr);
         if is_careless {
             self.command(min_isr(ConfigOp::Set("1".into())));
         }

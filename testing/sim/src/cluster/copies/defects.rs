@@ -110,6 +110,8 @@ pub(super) struct Planted {
     released_to: Offset,
     /// It keeps a failure on a broker's board.
     reporter: Option<Reporter>,
+    /// Whether the copies have begun, and the link must stop.
+    stops_link: bool,
 }
 
 impl Planted {
@@ -118,11 +120,13 @@ impl Planted {
             defect,
             released_to: Offset::ZERO,
             reporter: None,
+            stops_link: false,
         }
     }
 
     /// Plants the defects that need only one action.
     pub(super) fn plant(&mut self, east: &Site) {
+        self.stops_link = self.defect == Some(Defect::LinksStopWithoutNeed);
         let Some(up) = east.world.machines.iter().find_map(Machine::up) else {
             return;
         };
@@ -146,7 +150,7 @@ impl Planted {
 
     /// Overwrites the progress that the services have reported, before the brokers use it.
     pub(super) fn step(&mut self, sites: &[Site]) {
-        if let (Some(Defect::LinksStopWithoutNeed), [_, west]) = (self.defect, sites) {
+        if let (true, [_, west]) = (self.stops_link, sites) {
             stop_link(west);
         }
         let brokers = sites[0].world.machines.iter().filter_map(Machine::broker);
