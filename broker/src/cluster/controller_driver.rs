@@ -460,6 +460,7 @@ impl ControllerDriver {
         self.event_queue.versions.store(versions);
         let quorum = self.quorum(now);
         self.publish_quorum_state(&quorum, now);
+        let progress = catch_up::Progress::of(&self.controller, quorum.leader_epoch);
         if !events.is_empty() {
             crate::observe::changes::log_quorum(&self.event_queue.quorum.load(), &quorum);
             let members = |it: &QuorumState| (it.voters.len(), it.observers.len());
@@ -481,7 +482,7 @@ impl ControllerDriver {
         }
         if self.cluster_peers.is_some() {
             let is_published = || self.event_queue.publisher.has_caught_up();
-            let is_behind = self.catch_up.is_behind(&self.controller, is_published);
+            let is_behind = self.catch_up.is_behind(progress, is_published);
             self.event_queue.lease().set_behind(is_behind);
         }
         Ok(())
@@ -592,7 +593,8 @@ impl ControllerDriver {
             }
         };
         if let Some(quorum) = &greeting.quorum {
-            self.catch_up.note_committed(quorum.high_watermark);
+            self.catch_up
+                .note_committed(quorum.leader_epoch, quorum.high_watermark);
         }
         let is_unknown_member = claims::is_unknown_member(&self.controller, &greeting);
         let announcement = Announcement {
