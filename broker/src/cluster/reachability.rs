@@ -90,12 +90,12 @@ impl Prober {
     }
 
     fn send(&self, image: &MetadataImage, to: &BrokerImage, probe: Arc<Mutex<Probe>>) {
-        let mut request = ApiVersionsRequest::default();
-        request.client_software_name = StrBytes::from_static_str("ottla");
-        request.client_software_version = StrBytes::from_static_str(env!("CARGO_PKG_VERSION"));
-        // Another broker that has taken over the old address answers these with an error.
-        request.cluster_id = Some(StrBytes::from_string(image.cluster_id.to_string()));
-        request.node_id = to.id.0;
+        let request = ApiVersionsRequest::default()
+            .with_client_software_name(StrBytes::from_static_str("ottla"))
+            .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")))
+            // Another broker that has taken over the old address answers these with an error.
+            .with_cluster_id(Some(StrBytes::from_string(image.cluster_id.to_string())))
+            .with_node_id(to.id.0);
         let epoch = to.epoch;
         let notifier = Arc::clone(&self.notifier);
         self.inter_broker

@@ -304,7 +304,7 @@ impl Heartbeats {
             unresponsive: state.unresponsive(now),
             // The first message on a connection must be small.
             disk_problem: disk_problem.filter(|_| to.is_some()),
-            reach: to.and(state.reach.clone()),
+            reach: to.and_then(|_| state.reach.clone()),
         }
     }
 
