@@ -139,7 +139,7 @@ fn whatever_happens_to_a_cluster_it_keeps_every_promise_and_heals() {
 /// the seed to put here.
 fn first_tried(defect: Defect) -> Option<u64> {
     match defect {
-        Defect::CutsGoByMarkers
+        Defect::TombstonesExpireAlone
         | Defect::FinishedRangesAreNotStored
         | Defect::LocksEndEarly
         | Defect::OneAckIsEnough
@@ -151,9 +151,7 @@ fn first_tried(defect: Defect) -> Option<u64> {
         | Defect::OffsetsAreCommittedBeside
         | Defect::SnapshotsMissNewMembers => Some(2),
         Defect::CheckpointsHaveNoTopicIds => Some(4),
-        Defect::EmptyDisksVote
-        | Defect::FollowersKeepTheirOwnTimes
-        | Defect::TombstonesExpireAlone => Some(6),
+        Defect::EmptyDisksVote | Defect::FollowersKeepTheirOwnTimes => Some(6),
         Defect::ProposedFollowersDoNotCount
         | Defect::RestartedReplicasAreNotEligible
         | Defect::RestartsGoUnnoticed
@@ -161,7 +159,7 @@ fn first_tried(defect: Defect) -> Option<u64> {
         Defect::BrokerIdsAreTrusted | Defect::LeasesCountFromHearing => Some(8),
         Defect::StaleJournalsAreReplayed => Some(11),
         Defect::AnybodyMayLead => Some(16),
-        Defect::StaleProposalsCount => Some(40),
+        Defect::CutsGoByMarkers => Some(52),
         _ => None,
     }
 }
@@ -568,14 +566,13 @@ fn each_check_of_copies_fails_when_its_rule_is_broken_on_purpose() {
             | Defect::TableHoldsIgnoreTruncations
             | Defect::LinksDeleteWithoutWaiting => "that its hold did not keep",
             Defect::LinksSkipRecords => "but a link skipped",
-            Defect::LinksStopWithoutNeed => "without saying so",
             Defect::BackupsAreNotConfirmed | Defect::TruncationsAreForgotten => "the backup at",
             Defect::HealthOmitsLosses => "that health does not report",
             Defect::TablesForgetLosses => "without saying so",
             Defect::VerifyOverlooksLosses => "verify says Sound",
             Defect::CopiesListNoAborts => "shows an aborted record",
             Defect::HoldsAreNeverReleased => "a hold leaks",
-            Defect::HealthNeverRecovers => "still reports",
+            Defect::HealthNeverRecovers | Defect::LinksStopWithoutNeed => "still reports",
             Defect::ThreadsAreNotEnded => "the end of all temporary threads",
             Defect::ObjectsAreNotDeleted => "leaks in east",
             Defect::OwnersAreForgotten => "does not own the archive",

@@ -318,6 +318,8 @@ impl Defect {
                 ("transaction.state.log.min.isr", "1"),
             ],
             Defect::SilentBrokersAreNotFenced => &[("broker.session.timeout.ms", "3600000")],
+            // The ISR must change again while an earlier proposal is under way.
+            Defect::StaleProposalsCount => &[("replica.lag.time.max.ms", "700")],
             Defect::AnybodyMayLead => &[("unclean.leader.election.enable", "true")],
             _ => &[],
         }

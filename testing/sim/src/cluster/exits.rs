@@ -7,8 +7,8 @@ use super::{Summary, World};
 use crate::model::Violation;
 
 impl World {
-    /// A process may end with an error only after a fault of its own disks, or after an operator
-    /// has replaced a node's data. A controller's log diverges only in the second case.
+    /// A process may end with an error only after a fault of its own disks, after its decommission,
+    /// or after an operator has replaced a node's data. Only the last makes a log diverge.
     pub(super) fn check_exit(&self, at: usize) -> Result<(), Violation> {
         let machine = &self.machines[at];
         let why = &machine.ended_by;
@@ -21,7 +21,7 @@ impl World {
         let is_provoked = match has_diverged(why) {
             true => disks_lost + disks_restored > 0,
             false => {
-                machine.has_had_disk_fault || disks_lost + disks_restored + quorum_recoveries > 0
+                machine.has_cause_to_exit || disks_lost + disks_restored + quorum_recoveries > 0
             }
         };
         if !(why.is_empty() || is_provoked) {
@@ -55,7 +55,7 @@ mod tests {
         ] {
             let mut world = World::new(1, None);
             world.found().unwrap();
-            world.machines[0].has_had_disk_fault = had_disk_fault;
+            world.machines[0].has_cause_to_exit = had_disk_fault;
             if wipes {
                 world.wipe(1);
             }

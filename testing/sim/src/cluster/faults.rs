@@ -176,7 +176,7 @@ impl World {
                 (Operation::Sync, InjectedError::Io),
             ][self.rng.random_range(0..3)];
             let at = self.victim();
-            self.machines[at].has_had_disk_fault = true;
+            self.machines[at].has_cause_to_exit = true;
             let disks = self.machines[at].disks();
             if let Some(disk) = disks.choose(&mut self.rng) {
                 disk.inject(Injection::once(operation, error));

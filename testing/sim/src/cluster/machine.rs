@@ -105,8 +105,8 @@ pub(super) struct Machine {
     pub(super) narrow_until: Duration,
     /// The other brokers cannot connect to this one until this time, although it reaches them.
     pub(super) stale_until: Duration,
-    /// Whether a disk was ever full or made to fail, which may end a process.
-    pub(super) has_had_disk_fault: bool,
+    /// Whether a disk was ever full or made to fail, or the node was to be decommissioned.
+    pub(super) has_cause_to_exit: bool,
     /// The error that ended the last process, if any.
     pub(super) ended_by: String,
     /// The rows of the task table whose duties the world runs itself.
@@ -145,7 +145,7 @@ impl Machine {
             slow_until: Duration::ZERO,
             narrow_until: Duration::ZERO,
             stale_until: Duration::ZERO,
-            has_had_disk_fault: false,
+            has_cause_to_exit: false,
             ended_by: String::new(),
             taken_over: &[],
             services: Services::default(),

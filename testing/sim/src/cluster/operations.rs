@@ -131,7 +131,10 @@ impl Operations {
             1 => self.change(any, NodeChange::Undrain),
             2 | 3 => self.change(removable, NodeChange::RemoveVoter),
             4 => self.change(removable, NodeChange::AddVoter),
-            5 | 6 => self.change(removable, NodeChange::Decommission),
+            5 | 6 => {
+                self.world.machines[removable.0 as usize - 1].has_cause_to_exit = true;
+                self.change(removable, NodeChange::Decommission);
+            }
             7 if self.state_of(removable).is_decommissioning => {
                 self.count("cancelled decommissions", 1);
                 self.change(removable, NodeChange::CancelDecommission);

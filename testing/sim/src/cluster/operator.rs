@@ -111,7 +111,7 @@ impl World {
     /// Leaves only `free_bytes` on each of a machine's disks.
     pub(super) fn limit_disk(&mut self, at: usize, free_bytes: u64, lasts: Duration) {
         let machine = &mut self.machines[at];
-        machine.has_had_disk_fault = true;
+        machine.has_cause_to_exit = true;
         machine.full_until = Some(self.clock.elapsed() + lasts);
         for disk in machine.disks() {
             disk.set_capacity_bytes(Some(u64::MAX));
