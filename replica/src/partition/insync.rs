@@ -543,6 +543,8 @@ impl InSync {
         {
             return self.leader.allocated()?.unanswered.take();
         }
+        // A partition that was created or opened in this leader epoch has not seen it begin.
+        self.led_since.get_or_insert(*now);
         let Assignment {
             me, isr, replicas, ..
         } = &self.assignment;

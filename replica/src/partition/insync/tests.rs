@@ -366,6 +366,23 @@ fn a_stalled_follower_leaves_early_only_if_the_others_can_commit() {
 }
 
 #[test]
+fn a_follower_that_never_fetches_a_new_partition_leaves() {
+    for (unresponsive, leaves_after_ms) in [(vec![3], 2_000), (vec![], 9_000)] {
+        let mut world = World::new(&[1, 2, 3]);
+        // A new partition has its first leader without a change of the leader epoch.
+        world.insync = InSync::new(assignment(0, &[1, 2, 3]));
+        world.unresponsive = unresponsive;
+        world.append();
+        assert_eq!(world.propose(), None);
+        world.pass(leaves_after_ms - 1);
+        world.fetch(2, 1);
+        assert_eq!(world.propose(), None);
+        world.pass(1);
+        assert_eq!(world.propose(), Some(vec![1, 2]));
+    }
+}
+
+#[test]
 fn a_fetch_ends_a_withdrawal() {
     let mut world = with_silent_followers(100);
     world.insync.note_withdrawal(BrokerId(3));
