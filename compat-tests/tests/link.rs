@@ -1404,7 +1404,7 @@ fn replacing_the_settings_of_a_mirror_does_not_release_it() -> Result<()> {
     let only = AlterConfig::new(ResourceSpecifier::Topic("t")).set("retention.ms", "1000");
     let altered = admin.alter_configs([&only], &AdminOptions::new());
     assert!(tokio::runtime::Runtime::new()?.block_on(altered)?[0].is_ok());
-    refused(at, "produce t value", "is a mirror")?;
+    soon_says(at, "topic config t", "restore:1")?;
     Ok(())
 }
 

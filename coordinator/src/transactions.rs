@@ -15,6 +15,7 @@
 mod connections;
 mod end;
 mod init;
+mod newcomers;
 pub mod record;
 #[cfg(test)]
 mod tests;
@@ -67,6 +68,8 @@ pub struct TransactionContext<'a> {
     /// Allocates an unused producer id. `None` means that none is available yet and the client
     /// should retry.
     pub new_producer_id: &'a mut dyn FnMut() -> Option<ProducerId>,
+    /// Whether another cluster has issued a producer id, whose place this one has taken.
+    pub is_foreign: &'a dyn Fn(ProducerId) -> bool,
 }
 
 /// The transaction markers to write for a transaction that is being committed or aborted.
@@ -251,6 +254,9 @@ impl TransactionCoordinator {
         generation: Generation,
         partitions: &Partitions,
     ) -> Result<(), ErrorCode> {
+        if self.is_newcomer(context, id, producer, generation) {
+            return Err(ErrorCode::TRANSACTION_ABORTABLE);
+        }
         let value = &self.of(id, producer)?.value;
         if value.state.is_prepared() {
             return Err(ErrorCode::CONCURRENT_TRANSACTIONS);

@@ -80,6 +80,7 @@ pub(crate) use chores::Chore;
 pub use compacting::PermittedRound;
 pub use divergence::{Divergence, Truncation};
 pub use fetch_clock::FetchClock;
+pub use first_batch::is_foreign_producer;
 pub use following::{FollowFrom, FollowPositions, LeaderOffsets, Replicated};
 pub use guarded_log::GuardedLog;
 pub use insync::{Assignment, FOLLOWER_STALL, IsrCheck};
@@ -129,9 +130,13 @@ pub enum PartitionError {
     EarlierBatchAwaited,
     #[error(
         "the topic is a mirror (see its ottla.mirror.of) and takes no records from producers: \
-         write to its source, promote it with `ottla link promote`, or let its restore finish"
+         write to its source, or promote it with `ottla link promote`"
     )]
     Mirror,
+    #[error(
+        "the topic is a mirror that is being restored, and takes records when that has finished"
+    )]
+    BeingRestored,
     #[error("the topic is not a mirror: it has no ottla.mirror.of, or was released")]
     NoMirror,
     #[error("the partition is a mirror, or still has open transactions of its source")]

@@ -21,6 +21,7 @@ use ottla_coordinator::{TRANSACTIONS_TOPIC, TransactionCoordinator};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::{BrokerId, Offset};
 use ottla_replica::partition::Partition;
+use ottla_replica::partition::is_foreign_producer;
 use ottla_replica::purgatory::Waiter;
 use ottla_state::query::Commit;
 use parking_lot::Mutex;
@@ -128,6 +129,9 @@ impl Coordinator for TransactionService {
             },
             writer,
             new_producer_id: &mut || runtime.coordinator.producer_ids.take(),
+            is_foreign: &|id| {
+                is_foreign_producer(id, runtime.resources.metadata.image().next_producer_id)
+            },
         };
         command(&mut operation.state.machine, &mut context)
     }

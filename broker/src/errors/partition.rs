@@ -20,7 +20,7 @@ error_codes! {
         TransactionEnded => INVALID_TXN_STATE,
         TooFewInSync | InMinority | Unreleased | Overtaken => NOT_ENOUGH_REPLICAS,
         // Every client retries on this error, and knows that nothing was stored.
-        EarlierBatchAwaited => NOT_ENOUGH_REPLICAS,
+        EarlierBatchAwaited | BeingRestored => NOT_ENOUGH_REPLICAS,
         TooFewInSyncAfterAppend => NOT_ENOUGH_REPLICAS_AFTER_APPEND,
         FencedLeaderEpoch => FENCED_LEADER_EPOCH,
         UnknownLeaderEpoch => UNKNOWN_LEADER_EPOCH,

@@ -5,6 +5,7 @@ use ottla_controller::MetadataRecord;
 use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::messages::{InitProducerIdRequest, ProduceRequest};
+use ottla_protocol::mirror::MIRROR_OF;
 use ottla_protocol::types::{ProducerId, TopicId};
 use ottla_storage::disk::memory::Crash;
 
@@ -13,7 +14,9 @@ use crate::handlers::wire::wire_name;
 
 const UNKNOWN_TOPIC: i16 = 3;
 const RETRY: i16 = 19;
+const POLICY_VIOLATION: i16 = 44;
 const OUT_OF_ORDER: i16 = 45;
+const TOPIC: i8 = 2;
 
 fn new_producer(test: &TestBroker) -> i64 {
     let request = InitProducerIdRequest::default().with_transactional_id(None);
@@ -95,4 +98,17 @@ fn a_second_batch_does_not_overtake_a_first_that_arrived_before_its_topic() {
         let errors = [2, 2, 1, 2].map(|sequence| send(&test, producer, sequence));
         assert_eq!(errors, [RETRY, RETRY, 0, 0], "{has_other_records}");
     }
+}
+
+#[test]
+fn a_producer_retries_during_a_restore_and_then_continues_in_order() {
+    let (test, producer) = after_a_deletion();
+    test.create_topic("t", 1);
+    test.set_config(TOPIC, "t", MIRROR_OF, "link:x");
+    assert_eq!(send(&test, producer, 1), POLICY_VIOLATION);
+    test.set_config(TOPIC, "t", MIRROR_OF, "restore:x");
+    assert_eq!([1, 2].map(|it| send(&test, producer, it)), [RETRY; 2]);
+    test.set_config(TOPIC, "t", MIRROR_OF, "");
+    let errors = [2, 1, 2].map(|sequence| send(&test, producer, sequence));
+    assert_eq!(errors, [OUT_OF_ORDER, 0, 0]);
 }

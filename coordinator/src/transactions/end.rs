@@ -45,6 +45,14 @@ impl TransactionCoordinator {
         request: &EndTransaction,
     ) -> Result<Producer, ErrorCode> {
         let id = request.transactional_id.as_str();
+        if !request.commit {
+            if self.is_newcomer(context, id, request.producer, request.generation) {
+                return self.admit_newcomer(context, id, request.producer);
+            }
+            if let Some(admitted) = self.admitted_as(id, request.producer) {
+                return Ok(admitted);
+            }
+        }
         let request_epoch = match request.generation {
             Generation::Explicit => {
                 self.of(id, request.producer)?;

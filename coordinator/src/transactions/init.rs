@@ -76,7 +76,7 @@ impl TransactionCoordinator {
         self.start_epoch(context, request, next, previous, last_epoch)
     }
 
-    fn start_epoch(
+    pub(super) fn start_epoch(
         &mut self,
         context: &mut TransactionContext<'_>,
         request: &InitProducer,

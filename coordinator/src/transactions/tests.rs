@@ -65,6 +65,7 @@ impl Story {
             },
             writer: &mut self.log,
             new_producer_id: &mut new_producer_id,
+            is_foreign: &|_| false,
         };
         let result = command(&mut self.machine, &mut context);
         self.check_log();

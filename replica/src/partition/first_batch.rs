@@ -90,7 +90,7 @@ impl FirstBatches {
 }
 
 /// Whether another cluster has issued the id, given the next one that this cluster will issue.
-fn is_foreign(id: ProducerId, next: ProducerId) -> bool {
+pub fn is_foreign_producer(id: ProducerId, next: ProducerId) -> bool {
     !(next.0 - OWN_PRODUCER_IDS..next.0).contains(&id.0)
 }
 
@@ -152,7 +152,7 @@ impl Partition {
         let image = first_batches.metadata.image();
         let is_recreated =
             self.has_predecessor || image.topics.hidden_with_name(&self.topic).next().is_some();
-        if is_recreated || is_foreign(id, image.next_producer_id) {
+        if is_recreated || is_foreign_producer(id, image.next_producer_id) {
             return Ok(());
         }
         // The metadata does not keep the names of deleted topics, and an earlier leader may have

@@ -261,10 +261,11 @@ impl Inner {
     /// Returns the error that explains why the partition rejects producers.
     #[cold]
     pub(super) fn closed_to(&self, origin: Origin) -> PartitionError {
-        if self.is_mirror() && origin.is_client() {
-            return PartitionError::Mirror;
+        match self.is_mirror() && origin.is_client() {
+            true if self.config.is_being_restored => PartitionError::BeingRestored,
+            true => PartitionError::Mirror,
+            false => PartitionError::Unreleased,
         }
-        PartitionError::Unreleased
     }
 
     fn check_mirrors(&self, epoch: LeaderEpoch, end: Offset) -> Result<(), PartitionError> {

@@ -86,6 +86,21 @@ fn leaders(broker: &Broker, topic: &str) -> BTreeSet<BrokerId> {
     partitions.map(|partition| partition.leader).collect()
 }
 
+/// Begins to create the transaction state topic if it is missing. A producer that has come from
+/// another cluster in the middle of a transaction writes without looking for its coordinator.
+pub(crate) fn ensure_transactions_topic(topics: &Topics<'_>) {
+    let exists = topics
+        .metadata
+        .image()
+        .topics
+        .by_name(TRANSACTIONS_TOPIC)
+        .is_some();
+    if !exists && topics.takes_more().is_ok() {
+        let command = creation(topics, TRANSACTIONS_TOPIC);
+        topics.controller.submit(command, Box::new(drop));
+    }
+}
+
 fn creation(topics: &Topics<'_>, topic: &str) -> Command {
     let image = topics.metadata.image();
     let offsets = (topic == TRANSACTIONS_TOPIC).then_some(OFFSETS_TOPIC);

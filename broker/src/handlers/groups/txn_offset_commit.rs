@@ -24,6 +24,7 @@ use crate::coordinators::groups::{Committed, GroupRuntime};
 use crate::coordinators::runtime::commit::await_commits;
 use crate::coordinators::runtime::coordinator_for;
 use crate::coordinators::transactions::participants::Joining;
+use crate::handlers::groups::find_coordinator::ensure_transactions_topic;
 use crate::handlers::groups::member;
 use crate::request::context::RequestContext;
 use crate::request::reply::Reply;
@@ -71,6 +72,7 @@ pub fn handle(
     };
     let coordinator = Arc::clone(groups.coordinator);
     let signal = Arc::clone(ctx.signal);
+    ensure_transactions_topic(&ctx.broker.topics());
     let transactions = &ctx.broker.coordinators.transactions;
     let joined = transactions.add_or_verify(&Waiter::new(ctx.signal), ctx.now, joining);
     let committed = joined.then(ctx.now, move |joined, now| match joined {

@@ -202,6 +202,7 @@ impl Client {
 fn a_leader_that_does_not_know_the_coordinator_yet_lets_the_producer_retry() {
     let broker = TestBroker::new();
     broker.create_topic("t", 1);
+    broker.silence_controller();
     let client = Client { broker };
     let producer = super::producer(ProducerId(7), 0);
     for version in [OLD, NEW] {
@@ -209,6 +210,43 @@ fn a_leader_that_does_not_know_the_coordinator_yet_lets_the_producer_retry() {
         assert_eq!(ErrorCode(error), ErrorCode::NOT_ENOUGH_REPLICAS);
     }
     assert_eq!(client.seen(), [0, 0]);
+}
+
+#[test]
+fn a_producer_of_another_cluster_aborts_its_transaction_and_continues_with_a_new_id() {
+    let broker = TestBroker::new();
+    broker.create_topic("t", 1);
+    let client = Client { broker };
+    let foreign = super::producer(ProducerId(7), 5);
+    let abortable = ErrorCode::TRANSACTION_ABORTABLE.0;
+    let unknown = ErrorCode::INVALID_PRODUCER_ID_MAPPING.0;
+    assert_eq!(client.produce(NEW, foreign, 3), abortable);
+    assert_eq!(client.produce(OLD, foreign, 3), unknown);
+    let committed = client.end(5, foreign, true);
+    assert_eq!(committed, Err(unknown), "its cluster may have committed");
+    let next = client.end(5, foreign, false).unwrap();
+    assert_ne!(next.id, foreign.id);
+    assert_eq!(client.end(5, foreign, false), Ok(next), "a retry");
+    let zombie = super::producer(ProducerId(7), 4);
+    assert_eq!(
+        client.end(5, zombie, false),
+        Err(ErrorCode::PRODUCER_FENCED.0)
+    );
+    assert_eq!(client.produce(NEW, foreign, 4), unknown, "a late batch");
+    assert_eq!(client.produce(NEW, next, 0), 0);
+    client.end(5, next, true).unwrap();
+    assert_eq!(client.seen(), [2, 2]);
+}
+
+/// Another producer may have used the transactional id before it expired.
+#[test]
+fn a_producer_of_this_cluster_whose_transactional_id_is_unknown_gets_a_fatal_error() {
+    let client = Client::new();
+    let request = InitProducerIdRequest::default().with_transactional_id(None);
+    let own = super::producer(client.broker.call(4, request).producer_id, 0);
+    let unknown = ErrorCode::INVALID_PRODUCER_ID_MAPPING.0;
+    assert_eq!(client.produce(NEW, own, 0), unknown);
+    assert_eq!(client.end(5, own, false), Err(unknown));
 }
 
 #[test]

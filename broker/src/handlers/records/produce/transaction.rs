@@ -14,6 +14,7 @@ use ottla_replica::purgatory::{LazyWait, Waiter};
 
 use super::{Outcome, Produce, Refused};
 use crate::coordinators::transactions::participants::{Joining, produce_error};
+use crate::handlers::groups::find_coordinator::ensure_transactions_topic;
 use crate::request::reply::Reply;
 
 /// The first Produce version that implicitly adds partitions to the transaction.
@@ -93,6 +94,7 @@ impl Produce {
             generation,
             partitions,
         };
+        ensure_transactions_topic(&self.broker.topics());
         let transactions = &self.broker.coordinators.transactions;
         transactions.add_or_verify(waiter, now, joining)
     }
