@@ -232,6 +232,12 @@ impl Placement {
         found.ok()
     }
 
+    /// Whether the broker has no disk space for records, and so gets no leaderships.
+    pub fn is_full(&self, id: BrokerId) -> bool {
+        let space = self.usage.space_of(id);
+        space.is_some_and(|space| space.takes_replicas && space.is_full)
+    }
+
     pub fn is_drained(&self, id: BrokerId) -> bool {
         self.nodes.get(&id).is_some_and(|node| node.is_drained)
     }

@@ -61,6 +61,16 @@ pub(super) fn run(args: &BalanceArgs, client: &ClientArgs) -> Outcome {
     for (id, _) in placement.nodes.iter().filter(|(_, node)| node.is_drained) {
         notice!("broker {id} is drained, and gets its leaders only after `ottla cluster undrain`");
     }
+    for broker in placement
+        .brokers
+        .iter()
+        .filter(|it| placement.is_full(it.id))
+    {
+        notice!(
+            "broker {} has no free disk space, and gets its leaders only when it has space again",
+            broker.id
+        );
+    }
     if plan.moves.is_empty() {
         log_notice("no move would improve the balance");
         return Ok(());
