@@ -7,9 +7,11 @@
 use ottla_config::memory::Budget;
 use ottla_metrics::last_hour::LastHour;
 use std::sync::Arc;
+use std::time::Instant;
 
-use ottla_config::Config;
+use ottla_config::{Config, ListenerName};
 use ottla_controller::MetadataImage;
+use ottla_controller::decide::DiskProblems;
 use ottla_metrics::Metrics;
 use ottla_protocol::types::BrokerId;
 use ottla_replica::clock::Clock;
@@ -131,6 +133,47 @@ impl Topics<'_> {
         self.log_dirs
             .takes_more()
             .or_else(|error| if has_others() { Ok(()) } else { Err(error) })
+    }
+
+    /// Fails if this broker has no space for new partitions, and no other is known to have any.
+    pub fn check_space(&self, now: Instant) -> Result<(), NoSpace> {
+        self.log_dirs.check_space_for_partitions().or_else(|error| {
+            let image = self.metadata.image();
+            let others = self.able_brokers(&image, now, DiskProblems::affect_all);
+            if others.is_empty() {
+                Err(error)
+            } else {
+                Ok(())
+            }
+        })
+    }
+
+    /// If this broker cannot write its metadata log, returns another one that clients of `listener`
+    /// should ask instead.
+    pub fn substitute(&self, listener: &ListenerName, now: Instant) -> Option<BrokerId> {
+        if !self.controller.lease().is_suspended() {
+            return None;
+        }
+        let image = self.metadata.image();
+        let others = self.able_brokers(&image, now, DiskProblems::affect_metadata);
+        let mut others = others.into_iter().filter_map(|id| image.brokers.get(id));
+        Some(others.find(|one| one.endpoint(&listener.0).is_some())?.id)
+    }
+
+    /// Returns the other live brokers that respond, and whose disks are not affected.
+    fn able_brokers(
+        &self,
+        image: &MetadataImage,
+        now: Instant,
+        is_affected: fn(&DiskProblems, BrokerId) -> bool,
+    ) -> Vec<BrokerId> {
+        let disk_problems = self.controller.peer_disk_problems(now);
+        let unresponsive = self.controller.unresponsive(now);
+        let is_able = |id: &BrokerId| {
+            *id != self.node_id && !unresponsive.contains(id) && !is_affected(&disk_problems, *id)
+        };
+        let alive = image.brokers.alive().map(|broker| broker.id);
+        alive.filter(is_able).collect()
     }
 
     /// If a disk of this broker ignores case, returns the topic whose folders a new topic `name`

@@ -20,6 +20,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::metadata_request::MetadataRequestTopic;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_protocol::messages::{self as api, Request, Response, StrBytes};
+use ottla_protocol::private_tags::STALE_METADATA_TAG;
 
 pub use crate::blocking::Access;
 pub use connection::{Connection, SERVICE_SOFTWARE};
@@ -297,7 +298,7 @@ impl Cluster {
         topics: Option<&[String]>,
         create_missing: bool,
     ) -> Outcome<api::MetadataResponse> {
-        let response = self.any(|version| {
+        let build = |version| {
             let mut request = api::MetadataRequest::default();
             let named =
                 |name: &String| MetadataRequestTopic::default().with_name(Some(topic_name(name)));
@@ -311,22 +312,34 @@ impl Cluster {
                 request.allow_auto_topic_creation = create_missing;
             }
             request
-        })?;
+        };
+        let mut response = self.any(build)?;
+        let is_stale = (response.unknown_tagged_fields).contains_key(&STALE_METADATA_TAG);
+        if is_stale {
+            self.note_addresses(&response);
+            let current = self.on_broker(response.controller_id.0, i16::MAX, build);
+            response = current.unwrap_or(response);
+        }
         accepted("fetching metadata", response.error_code, None)?;
-        self.addresses = response
-            .brokers
-            .iter()
-            .map(|broker| (broker.node_id.0, ottla_net::join(&broker.host, broker.port)))
-            .collect();
+        self.note_addresses(&response);
         // Prefer the local broker: it acknowledges a change only after it has applied it, so its
         // next response reflects the change.
-        self.controller_id = self.local_broker.unwrap_or(response.controller_id.0);
+        let local = self.local_broker.filter(|_| !is_stale);
+        self.controller_id = local.unwrap_or(response.controller_id.0);
         if !self.addresses.contains_key(&self.controller_id)
             && let Some(first) = self.addresses.keys().next()
         {
             self.controller_id = *first;
         }
         Ok(response)
+    }
+
+    fn note_addresses(&mut self, response: &api::MetadataResponse) {
+        self.addresses = response
+            .brokers
+            .iter()
+            .map(|broker| (broker.node_id.0, ottla_net::join(&broker.host, broker.port)))
+            .collect();
     }
 
     /// Makes the controllers the known nodes, if the bootstrap address is a controller listener

@@ -100,6 +100,7 @@ fn a_full_disk_of_another_broker_is_named_and_that_broker_is_not_counted_on() ->
     let create = format!("topic create moved -p 1 -r 1 {configs}");
     says(one, &create, 0, &[])?;
     says(one, "topic move moved -p 0 --to 1 --wait", 0, &[])?;
+    says(&full, "topic create elsewhere -p 3 -r 2", 0, &[])?;
     says(
         one,
         "topic move moved -p 0 --to 3",

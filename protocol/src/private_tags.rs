@@ -86,6 +86,9 @@ private_tags! {
     /// The stored keys of a SCRAM credential, which a backup reads and a restore writes.
     KEYS_TAG: i32 = 10_000 in DescribeUserScramCredentials | AlterUserScramCredentials, level 0;
 
+    /// Empty in the response: the broker's metadata is stale, and the controller's is current.
+    STALE_METADATA_TAG: i32 = 10_000 in Metadata, level 0;
+
     /// Empty in the request. In the response: the node's [`Report`](crate::health::Report).
     REPORT_TAG: i32 = 10_000 in DescribeCluster, level 0;
     /// Empty in the request. In the response: the [`StrayFolder`](crate::health::StrayFolder)s.

@@ -29,10 +29,12 @@ impl DiskHealth {
         dirs.any(|dir| dir.has_metadata() && dir.watchdog.has_run_for(timeout, now))
     }
 
-    /// Reports the data that is on full or read-only disks, or on disks stalled for `timeout`.
-    pub fn disk_problem(&self, timeout: Duration, now: Instant) -> DiskProblem {
+    /// Reports the data that is on full or read-only disks. With a `timeout`, it also reports disks
+    /// that have stalled for that long.
+    pub fn disk_problem(&self, timeout: Option<Duration>, now: Instant) -> DiskProblem {
         let is_troubled = |dir: &&Arc<LogDir>| {
-            dir.watchdog.has_run_for(timeout, now) || !dir.space.state().takes_records()
+            timeout.is_some_and(|timeout| dir.watchdog.has_run_for(timeout, now))
+                || !dir.space.state().takes_records()
         };
         let troubled: Vec<_> = self.log_dirs.online().filter(is_troubled).collect();
         let mut disk_problem = DiskProblem {

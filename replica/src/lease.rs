@@ -47,8 +47,7 @@ impl Lease {
     }
 
     fn holds_with(&self, grace: Duration, now: Instant) -> bool {
-        !self.is_stalled()
-            && !self.is_behind.load(Ordering::Acquire)
+        !self.is_suspended()
             && self
                 .end
                 .load()
@@ -65,6 +64,11 @@ impl Lease {
     /// Suspends or resumes the lease of a broker that has missed metadata after a failed write.
     pub fn set_behind(&self, is_behind: bool) {
         self.is_behind.store(is_behind, Ordering::Release);
+    }
+
+    /// Whether the broker cannot write its metadata log, or has not caught up since.
+    pub fn is_suspended(&self) -> bool {
+        self.is_stalled() || self.is_behind.load(Ordering::Acquire)
     }
 
     pub fn is_stalled(&self) -> bool {

@@ -431,10 +431,10 @@ impl ControllerDriver {
         }
         if self.cluster_peers.is_some() {
             self.watch_brokers(now, now_ms);
-            self.watch_disks(now, now_ms);
+            self.hand_over(now, now_ms);
             self.request_unfence(now);
-            for posted in self.forwarded.expire(self.controller.leader(), now) {
-                self.settle(posted, ForwardOutcome::Lost);
+            for posted in self.forwarded.expire(self.leader(), now) {
+                self.settle(posted, ForwardOutcome::Lost, now);
             }
         }
         let events = match self.controller.poll(now) {
@@ -565,7 +565,7 @@ impl ControllerDriver {
             }
             ControllerEvent::ForwardOutcome(ticket, passed) => {
                 if let Some(posted) = self.forwarded.answered(ticket) {
-                    self.settle(posted, passed);
+                    self.settle(posted, passed, now);
                 }
             }
         }
@@ -617,12 +617,42 @@ impl ControllerDriver {
         Ok(())
     }
 
+    /// Returns the quorum leader. A node that cannot write its metadata log drops Raft's messages,
+    /// and learns of a new leader only from the heartbeats.
+    fn leader(&self) -> Option<BrokerId> {
+        let heartbeats = &self.event_queue.heartbeats;
+        let announced = self
+            .controller
+            .is_stalled()
+            .then(|| heartbeats.announced_leader());
+        announced.flatten().or(self.controller.leader())
+    }
+
+    /// Whether this node may be unable to apply the command, and a client can use its result on
+    /// other brokers. The reply then does not wait for this node's metadata.
+    fn replies_early(&self, command: &Command, now: Instant) -> bool {
+        let is_full = || {
+            let disk_problems = self.event_queue.heartbeats.disk_problems(now);
+            disk_problems.affect_metadata(self.controller.node_id())
+        };
+        let is_for_clients = matches!(
+            command,
+            Command::AllocateProducerIds { .. }
+                | Command::CreateTopics(_)
+                | Command::CreatePartitions { .. }
+                | Command::DeleteTopics { .. }
+                | Command::HideTopics { .. }
+        );
+        is_for_clients && (self.controller.is_stalled() || is_full())
+    }
+
     /// Handles the outcome of a forwarded command.
-    fn settle(&mut self, posted: PendingCommand, passed: ForwardOutcome) {
+    fn settle(&mut self, posted: PendingCommand, passed: ForwardOutcome, now: Instant) {
         match passed {
             ForwardOutcome::Answered(position, reply) => match reply {
                 // The command had no effect, so it is safe to retry.
                 CommandReply::Refused(Refusal::NotLeader { .. }) => self.leaderless.push(posted),
+                reply if self.replies_early(&posted.command, now) => (posted.done)(reply),
                 reply => self
                     .event_queue
                     .publisher
@@ -643,9 +673,10 @@ impl ControllerDriver {
             // Every release repeats its registration after this answer.
             return posted.refuse(Refusal::Overloaded);
         }
-        let leader = self.controller.leader();
+        let leader = self.leader();
         let own = self.controller.node_id();
-        if self.cluster_peers.is_some() && self.controller.is_leader() {
+        let leads = self.controller.is_leader() && leader == Some(own);
+        if self.cluster_peers.is_some() && leads {
             let arrived_at = *posted.arrived_at.get_or_insert(now);
             self.collect_reports(now);
             if self.reports.delays(&posted.command, arrived_at, now) {
@@ -659,7 +690,7 @@ impl ControllerDriver {
                 Check::Refused(reply) => return (posted.done)(reply),
             }
         }
-        if self.cluster_peers.is_none() || self.controller.is_leader() || posted.is_forwarded {
+        if self.cluster_peers.is_none() || leads || posted.is_forwarded {
             let mut command = posted.command.clone();
             let kept =
                 (self.cluster_peers.is_some() && !posted.is_forwarded).then(|| command.clone());
@@ -728,8 +759,9 @@ impl ControllerDriver {
     }
 
     /// On the quorum leader, moves partition leadership away from drained brokers and from stalled
-    /// or full disks. It also gives up the quorum leadership if its own metadata disk is affected.
-    fn watch_disks(&mut self, now: Instant, now_ms: i64) {
+    /// or full disks. It also gives up the quorum leadership if its own metadata disk is affected,
+    /// or if only its own link to a broker is broken.
+    fn hand_over(&mut self, now: Instant, now_ms: i64) {
         if !self.controller.is_leader() || now < self.disks_checked_at + DISK_CHECK_INTERVAL {
             return;
         }
@@ -743,6 +775,15 @@ impl ControllerDriver {
             self.controller.hand_over(is_sound);
         }
         let image = self.controller.image();
+        let brokers = Vec::from_iter(image.brokers.alive().map(|broker| broker.id));
+        let successors = heartbeats.better_connected(&brokers, now);
+        if !successors.is_empty() {
+            tracing::warn!(
+                "this node does not hear a broker that another voter hears; handing over the \
+                 leadership of the quorum"
+            );
+            self.controller.hand_over(|id| successors.contains(&id));
+        }
         if !disk_problems.0.is_empty() || image.nodes.iter().any(|(_, state)| state.is_drained) {
             // The reply is ignored, because the next check repeats any remaining work.
             self.controller.submit(Command::HandOver, now_ms);

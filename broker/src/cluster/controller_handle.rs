@@ -34,7 +34,8 @@ pub trait ControllerHandle: Send + Sync {
     /// Whether this node is unable to write its metadata log, in which case its metadata may be
     /// stale.
     fn is_stalled(&self, now: Instant) -> bool;
-    /// The nodes that the voters do not hear at the moment, or that can write to no disk.
+    /// The nodes that the voters do not hear at the moment, that this node has not heard for a
+    /// session, or that can write to no disk.
     fn unresponsive(&self, now: Instant) -> BTreeSet<BrokerId>;
     /// The disk problems in the heartbeats that this node receives. Every node hears the voters,
     /// and a voter hears every node.

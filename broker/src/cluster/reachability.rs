@@ -113,10 +113,8 @@ impl Prober {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use ottla_controller::record::{BrokerRegistrationRecord, MetadataRecord};
     use ottla_protocol::error::ErrorCode;
     use ottla_protocol::messages::{ApiVersionsResponse, encode_response};
-    use uuid::Uuid;
 
     use super::*;
     use crate::handlers::testing::TestBroker;
@@ -128,18 +126,7 @@ mod tests {
         // Probes broker 2, which has registered with `epoch`, after some retry intervals.
         let mut has_reached = |epoch, intervals: u32| {
             let mut image = MetadataImage::clone(&test.image());
-            image.apply(&MetadataRecord::BrokerRegistration(
-                BrokerRegistrationRecord {
-                    broker_id: BrokerId(2),
-                    broker_epoch: BrokerEpoch(epoch),
-                    incarnation_id: Uuid::nil(),
-                    endpoints: Vec::new(),
-                    features: Vec::new(),
-                    rack: None,
-                    log_dirs: Vec::new(),
-                    fenced: false,
-                },
-            ));
+            image.apply(&test.registration(2, epoch, false));
             let reach = prober.probe(&image, test.now + RETRY_INTERVAL * intervals);
             reach.includes(image.brokers.get(BrokerId(2)).unwrap())
         };

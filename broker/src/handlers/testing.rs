@@ -14,6 +14,7 @@ use bytes::{Bytes, BytesMut};
 use ottla_config::{Config, ListenerName};
 use ottla_controller::decide::DiskProblems;
 use ottla_controller::raft::ReplicaState;
+use ottla_controller::record::{BrokerEpoch, BrokerRegistrationRecord, MetadataRecord};
 use ottla_controller::version::{ClusterVersions, Level};
 use ottla_controller::{Command, MetadataImage, QuorumState};
 use ottla_protocol::frame::Piece;
@@ -263,6 +264,26 @@ impl TestBroker {
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
         let response = self.call(1, request);
         assert_eq!(response.responses[0].error_code, 0, "{response:?}");
+    }
+
+    /// Returns the registration of another broker, with the endpoints of this one.
+    pub(crate) fn registration(&self, id: i32, epoch: i64, fenced: bool) -> MetadataRecord {
+        let image = self.image();
+        MetadataRecord::BrokerRegistration(BrokerRegistrationRecord {
+            broker_id: BrokerId(id),
+            broker_epoch: BrokerEpoch(epoch),
+            incarnation_id: uuid::Uuid::nil(),
+            endpoints: image
+                .brokers
+                .get(self.broker.node_id)
+                .unwrap()
+                .endpoints
+                .clone(),
+            features: Vec::new(),
+            rack: None,
+            log_dirs: Vec::new(),
+            fenced,
+        })
     }
 
     pub(crate) fn set_peer_disk_problems(&self, disk_problems: DiskProblems) {

@@ -56,7 +56,6 @@ pub(super) fn check(
 #[allow(clippy::unwrap_used)]
 mod tests {
     use ottla_controller::command::Reassignment;
-    use ottla_controller::record::{BrokerRegistrationRecord, MetadataRecord};
     use ottla_replica::disk_health::DiskHealth;
     use ottla_replica::testing;
     use uuid::Uuid;
@@ -72,21 +71,9 @@ mod tests {
         let me = BrokerId(1);
         let new = BrokerId(2);
         let start = test.now;
-        let first = test.image().brokers.get(me).unwrap().clone();
         let with_new_broker = |fenced| {
             let mut image = MetadataImage::clone(&test.image());
-            image.apply(&MetadataRecord::BrokerRegistration(
-                BrokerRegistrationRecord {
-                    broker_id: new,
-                    broker_epoch: first.epoch,
-                    incarnation_id: Uuid::nil(),
-                    endpoints: Vec::new(),
-                    features: Vec::new(),
-                    rack: None,
-                    log_dirs: Vec::new(),
-                    fenced,
-                },
-            ));
+            image.apply(&test.registration(new.0, 1, fenced));
             image
         };
         let [leader, broker] = [me, new].map(|id| {

@@ -98,7 +98,6 @@ fn unreachable(image: &MetadataImage, reaches: &BTreeMap<BrokerId, Reach>) -> BT
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use ottla_controller::record::{BrokerRegistrationRecord, MetadataRecord};
     use ottla_replica::disk_health::DiskHealth;
     use ottla_replica::testing;
     use uuid::Uuid;
@@ -109,20 +108,10 @@ mod tests {
 
     /// Returns an image with the brokers 1 to 3, whose epochs equal their ids.
     fn image() -> MetadataImage {
+        let test = TestBroker::new();
         let mut image = MetadataImage::empty();
         for id in 1..=3 {
-            image.apply(&MetadataRecord::BrokerRegistration(
-                BrokerRegistrationRecord {
-                    broker_id: BrokerId(id),
-                    broker_epoch: BrokerEpoch(id.into()),
-                    incarnation_id: Uuid::nil(),
-                    endpoints: Vec::new(),
-                    features: Vec::new(),
-                    rack: None,
-                    log_dirs: Vec::new(),
-                    fenced: false,
-                },
-            ));
+            image.apply(&test.registration(id, id.into(), false));
         }
         image
     }

@@ -36,6 +36,8 @@ use super::SessionTimeout;
 const UNRESPONSIVE_AFTER: Duration = Duration::from_millis(1_500);
 /// A gap this long between a node's own heartbeats means that it was paused or had no connection.
 const OWN_GAP: Duration = Duration::from_secs(1);
+/// After a pause, the controller and the disk probes get this long to finish what they had begun.
+const RESUME_WAIT: Duration = Duration::from_secs(2);
 /// A node closes a connection on which the peer has sent nothing for this long.
 pub const SILENCE_MAX: Duration = Duration::from_secs(3);
 
@@ -114,6 +116,15 @@ struct State {
     sent_at: Instant,
     sending_since: Instant,
     reach: Option<Reach>,
+    disk_check: DiskCheck,
+}
+
+/// The last check of this node's own disks.
+struct DiskCheck {
+    at: Instant,
+    found_problem: bool,
+    /// A stall is not reported before this time, because the whole process was paused.
+    resumes_until: Instant,
 }
 
 /// This node's heartbeat and lease state; see the module documentation.
@@ -153,6 +164,11 @@ impl Heartbeats {
                 sent_at: now,
                 sending_since: now,
                 reach: None,
+                disk_check: DiskCheck {
+                    at: now,
+                    found_problem: false,
+                    resumes_until: now,
+                },
             }),
         }
     }
@@ -191,7 +207,8 @@ impl Heartbeats {
     /// Returns this node's disk problems. A stalled node first suspends its lease and then reports
     /// all disks as affected, which gives up all its leaderships.
     fn own_disk_problem(&self, now: Instant) -> Option<DiskProblem> {
-        let is_stalled = self.is_stalled(now);
+        let counts_stalls = self.state.lock().disk_check.counts_stalls(now);
+        let is_stalled = counts_stalls && self.is_stalled(now);
         self.lease.set_stalled(is_stalled);
         let disk_problem = if is_stalled {
             DiskProblem {
@@ -200,9 +217,12 @@ impl Heartbeats {
                 ..DiskProblem::default()
             }
         } else {
-            self.disks.disk_problem(self.disk_stall_timeout(), now)
+            let timeout = counts_stalls.then(|| self.disk_stall_timeout());
+            self.disks.disk_problem(timeout, now)
         };
-        Some(disk_problem).filter(|disk_problem| *disk_problem != DiskProblem::default())
+        let found_problem = disk_problem != DiskProblem::default();
+        self.state.lock().disk_check.found_problem = found_problem;
+        found_problem.then_some(disk_problem)
     }
 
     /// Returns the disk problems of this node and of all nodes whose session has not expired.
@@ -230,24 +250,66 @@ impl Heartbeats {
         peer.is_some_and(|peer| !self.has_timed_out(&state, peer.heard_at, now))
     }
 
-    /// Returns the nodes that a majority of the voters currently lists as unresponsive. A node that
-    /// is cut off or was paused has no current lists, and so blames nobody.
+    /// Returns the nodes that a majority of the voters currently lists as unresponsive, and those
+    /// that only this node has not heard for a whole session. A node that is cut off or was paused
+    /// has no current lists, and so blames nobody.
     pub(crate) fn unresponsive(&self, now: Instant) -> BTreeSet<BrokerId> {
         let state = self.state.lock();
         let voters = &state.quorum_view.voters;
         let mut listed = Vec::new();
+        let mut lists = 0;
         for voter in voters {
             if *voter == self.me {
                 listed.extend(state.unresponsive(now));
+                lists += 1;
             } else if let Some(peer) = state.peers.get(voter)
                 && now < peer.heard_at + UNRESPONSIVE_AFTER
             {
                 listed.extend(&peer.heartbeat.unresponsive);
+                lists += 1;
             }
         }
         let mut nodes = BTreeSet::from_iter(listed.iter().copied());
         nodes.retain(|node| listed.iter().filter(|one| *one == node).count() > voters.len() / 2);
+        if lists > voters.len() / 2 {
+            let session = self.session.at(state.level).max(SILENCE_MAX);
+            let peers = state.peers.iter();
+            let silent = peers.filter(|(_, peer)| state.silence_of(peer, now) > session);
+            nodes.extend(silent.map(|(id, _)| *id));
+        }
         nodes
+    }
+
+    /// If this node has lost its connection to one of `brokers`, returns the voters that still hear
+    /// all of them. As the quorum leader, such a voter would have to fence nobody.
+    pub(crate) fn better_connected(&self, brokers: &[BrokerId], now: Instant) -> Vec<BrokerId> {
+        let state = self.state.lock();
+        let mut known = brokers.iter().filter_map(|id| state.peers.get(id));
+        // Earlier releases send no list of unresponsive nodes.
+        if state.level < Level::LONG_SESSIONS
+            || !known.any(|peer| state.silence_of(peer, now) >= SILENCE_MAX)
+        {
+            return Vec::new();
+        }
+        let hears_all = |peer: &Peer| {
+            let said = &peer.heartbeat;
+            now < peer.heard_at + OWN_GAP
+                && said.disk_problem.is_none()
+                && !said.unresponsive.iter().any(|id| brokers.contains(id))
+        };
+        let mut voters = state.quorum_view.voters.clone();
+        voters.retain(|id| state.peers.get(id).is_some_and(hears_all));
+        voters
+    }
+
+    /// Returns the node that calls itself the quorum leader of the latest term, unless this node
+    /// knows of a later term.
+    pub(crate) fn announced_leader(&self) -> Option<BrokerId> {
+        let state = self.state.lock();
+        let peers = state.peers.iter();
+        let leaders = peers.filter(|(id, peer)| peer.heartbeat.leader == Some(**id));
+        let (term, leader) = leaders.map(|(id, peer)| (peer.heartbeat.term, *id)).max()?;
+        (term >= state.quorum_view.term).then_some(leader)
     }
 
     /// Returns the nodes that this node itself lists as unresponsive.
@@ -444,15 +506,32 @@ impl Heartbeats {
     }
 }
 
+impl DiskCheck {
+    /// Begins a check. A problem that was found before a pause may have cost this node its
+    /// leaderships, so it must not look solved afterwards.
+    fn counts_stalls(&mut self, now: Instant) -> bool {
+        if now > self.at + OWN_GAP {
+            self.resumes_until = now + RESUME_WAIT;
+        }
+        self.at = self.at.max(now);
+        self.found_problem || now >= self.resumes_until
+    }
+}
+
 impl State {
-    /// Returns this node's own list of unresponsive nodes. Silence counts only while this node has
-    /// been running.
+    /// Returns for how long this node has heard nothing from `peer` while it was running itself.
+    fn silence_of(&self, peer: &Peer, now: Instant) -> Duration {
+        match now <= self.sent_at + OWN_GAP {
+            true => now.saturating_duration_since(peer.heard_at.max(self.sending_since)),
+            false => Duration::ZERO,
+        }
+    }
+
+    /// Returns this node's own list of unresponsive nodes.
     fn unresponsive(&self, now: Instant) -> Vec<BrokerId> {
-        let is_running = now <= self.sent_at + OWN_GAP;
         let peers = self.peers.iter().filter(|(_, peer)| {
-            let silent_since = peer.heard_at.max(self.sending_since);
             let disk_problem = peer.heartbeat.disk_problem.as_ref();
-            (is_running && now >= silent_since + UNRESPONSIVE_AFTER)
+            self.silence_of(peer, now) >= UNRESPONSIVE_AFTER
                 || disk_problem.is_some_and(|disk_problem| disk_problem.all)
         });
         peers.map(|(node, _)| *node).collect()

@@ -28,7 +28,7 @@ pub fn handle(
     if names.is_empty() {
         return Reply::Now(CreatePartitionsResponse::default());
     }
-    if let Err(no_space) = topics.log_dirs.check_space_for_partitions() {
+    if let Err(no_space) = topics.check_space(ctx.now) {
         return Reply::Now(response(&names, |_| Err(no_space.clone().into())));
     }
     let cordoned = topics.takes_more().err();

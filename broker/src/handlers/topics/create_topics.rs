@@ -8,6 +8,7 @@ use ottla_protocol::tiering::Attachment;
 use ottla_protocol::types::TopicId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Instant;
 use uuid::Uuid;
 
 use ottla_config::alter;
@@ -57,7 +58,7 @@ pub fn handle(
             attachment_of(topic, request.topics.len()).and_then(|found| {
                 check_case(&topics, &name, &accepted)?;
                 attachment = found;
-                new_topic(&topics, topic)
+                new_topic(&topics, topic, ctx.now)
             })
         };
         match checked {
@@ -144,7 +145,11 @@ fn repeated_names(topics: &[CreatableTopic]) -> BTreeSet<Arc<str>> {
     names.filter(|name| !seen.insert(name.clone())).collect()
 }
 
-fn new_topic(topics: &Topics<'_>, topic: &CreatableTopic) -> Result<NewTopic, Failure> {
+fn new_topic(
+    topics: &Topics<'_>,
+    topic: &CreatableTopic,
+    now: Instant,
+) -> Result<NewTopic, Failure> {
     let name = owned(&topic.name.0);
     if &*name == CLUSTER_METADATA_TOPIC {
         let message = format!("the name {CLUSTER_METADATA_TOPIC} is reserved");
@@ -155,7 +160,7 @@ fn new_topic(topics: &Topics<'_>, topic: &CreatableTopic) -> Result<NewTopic, Fa
         if topic.assignments.is_empty() {
             topics.takes_more()?;
         }
-        topics.log_dirs.check_space_for_partitions()?;
+        topics.check_space(now)?;
     }
     let assignments = topic.assignments.iter().map(|assigned| {
         (

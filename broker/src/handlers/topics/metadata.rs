@@ -8,10 +8,15 @@
 //! A view (a topic's state at a point in time) is returned only to a client that requests it
 //! explicitly, and only after checking that the state at that point can be read, because clients
 //! treat an error in this response as final.
+//!
+//! A broker that cannot write its metadata log has stale metadata, and Java's client keeps asking a
+//! broker for as long as it is listed. Such a broker therefore leaves itself out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Instant;
 
+use bytes::Bytes;
 use ottla_config::ListenerName;
 use ottla_controller::command::{CreateTopicError, NewTopic};
 use ottla_controller::image::{PartitionImage, TopicImage};
@@ -22,6 +27,7 @@ use ottla_protocol::messages::metadata_response::{
 };
 use ottla_protocol::messages::{BrokerId as WireBrokerId, MetadataResponse};
 use ottla_protocol::metadata_view::{AskedTopic, MetadataView};
+use ottla_protocol::private_tags::STALE_METADATA_TAG;
 use ottla_protocol::topic_name;
 use ottla_protocol::types::{BrokerId, TopicId};
 use ottla_replica::metadata::TopicKey;
@@ -56,6 +62,7 @@ const LISTENER_NOT_FOUND_FROM: i16 = 6;
 /// The versions whose response includes the cluster's authorized operations.
 const CLUSTER_OPERATIONS: std::ops::RangeInclusive<i16> = 8..=10;
 const TOPIC_OPERATIONS_FROM: i16 = 8;
+const TAGGED_FIELDS_FROM: i16 = 9;
 
 /// The requested topics, in request order and without duplicates.
 enum Asked {
@@ -86,7 +93,7 @@ pub fn handle(
     let mut asked = asked(request, ctx.version);
     let image = topics.metadata.image();
     let mut missing = if may_create {
-        creatable(&topics, &asked, &image)
+        creatable(&topics, &asked, &image, ctx.now)
     } else {
         Vec::new()
     };
@@ -116,6 +123,7 @@ pub fn handle(
         checked.map(move |()| {
             let image = builder.broker.metadata.image();
             let mut response = builder.response(&image, &asked, &why_missing);
+            builder.redirect_if_stale(&mut response);
             if let Some(requester) = requester {
                 authorize::topics::amend_metadata(&requester, &mut response);
                 response.topics.extend(refused);
@@ -208,10 +216,15 @@ fn asked(request: &MetadataView<'_>, version: i16) -> Asked {
 }
 
 /// Returns the requested topics that do not exist and may be auto-created.
-fn creatable(topics: &Topics<'_>, asked: &Asked, image: &MetadataImage) -> Vec<Arc<str>> {
+fn creatable(
+    topics: &Topics<'_>,
+    asked: &Asked,
+    image: &MetadataImage,
+    now: Instant,
+) -> Vec<Arc<str>> {
     // While no log directory accepts new partitions, the topic stays unknown and the client
     // retries.
-    if topics.log_dirs.check_space_for_partitions().is_err() || topics.takes_more().is_err() {
+    if topics.check_space(now).is_err() || topics.takes_more().is_err() {
         return Vec::new();
     }
     let names = asked.creatable_names();
@@ -318,6 +331,34 @@ impl ResponseBuilder {
             .with_controller_id(broker_id(self.broker.node_id))
             .with_topics(topics)
             .with_cluster_authorized_operations(self.cluster_operations)
+    }
+
+    /// If this broker's metadata is stale, makes the client turn to another broker. This one stays
+    /// listed only for a partition that no other can have taken over.
+    fn redirect_if_stale(&self, response: &mut MetadataResponse) {
+        let now = self.broker.clock.now();
+        let Some(substitute) = self.broker.topics().substitute(&self.listener, now) else {
+            return;
+        };
+        response.controller_id = broker_id(substitute);
+        if self.version >= TAGGED_FIELDS_FROM {
+            let tags = &mut response.unknown_tagged_fields;
+            tags.insert(STALE_METADATA_TAG, Bytes::new());
+        }
+        let me = broker_id(self.broker.node_id);
+        let partitions = response.topics.iter_mut().flat_map(|it| &mut it.partitions);
+        let led = Vec::from_iter(partitions.filter(|partition| partition.leader_id == me));
+        if led.iter().any(|partition| partition.isr_nodes == [me]) {
+            return;
+        }
+        for partition in led {
+            partition.leader_id = Leader::Absent.wire_id();
+            partition.error_code = Leader::Absent.error_code(self.version).0;
+        }
+        // Clients of version 0 fail on a replica that is not in the list of brokers.
+        if self.version > 0 {
+            response.brokers.retain(|broker| broker.node_id != me);
+        }
     }
 
     fn wanted(

@@ -249,3 +249,52 @@ fn a_node_is_unresponsive_if_a_majority_of_the_voters_says_so() {
         assert!(nodes.unresponsive(id, 2_600).is_empty());
     }
 }
+
+#[test]
+fn a_pause_of_the_process_is_no_stalled_disk_and_hides_none() {
+    let nodes = Nodes::new();
+    let is_reported = |ms| {
+        let heartbeat = nodes.node(1).heartbeat(Some(BrokerId(2)), nodes.at(ms));
+        heartbeat.disk_problem.is_some()
+    };
+    assert!(!is_reported(0) && !is_reported(12_000));
+    // The controller makes no progress after the pause either.
+    let first = (12_000..20_000).step_by(250).find(|ms| is_reported(*ms));
+    assert_eq!(first, Some(14_000));
+    assert!(is_reported(30_000), "a later pause does not end the stall");
+}
+
+#[test]
+fn a_node_that_only_this_one_has_not_heard_for_a_session_is_unresponsive_for_it() {
+    let nodes = Nodes::with_session(SessionTimeout(Some(Duration::from_secs(9))));
+    nodes.run(&ALL, 0..=0);
+    for ms in (250..=9_250).step_by(250) {
+        nodes.run(&[1, 2, 4], ms..=ms);
+        nodes.run(&[1, 3, 4], ms..=ms);
+        let expected = if ms > 9_000 { &[3][..] } else { &[] };
+        assert_eq!(nodes.unresponsive(2, ms), expected, "{ms}");
+        assert!(nodes.unresponsive(1, ms).is_empty());
+    }
+}
+
+#[test]
+fn the_quorum_is_handed_over_only_for_a_broker_that_another_voter_still_hears() {
+    let successors = |level, heard_by_others: &[i32]| {
+        let nodes = Nodes::with_session(SessionTimeout(None));
+        nodes.node(1).note_level(Level(level));
+        nodes.run(&ALL, 0..=0);
+        for ms in (250..=3_000).step_by(250) {
+            ALL.iter()
+                .for_each(|id| nodes.node(*id).note_progress(nodes.at(ms)));
+            nodes.run(heard_by_others, ms..=ms);
+            nodes.run(&[1, 2, 3], ms..=ms);
+        }
+        let brokers = ALL.map(BrokerId);
+        let voters = nodes.node(1).better_connected(&brokers, nodes.at(3_000));
+        Vec::from_iter(voters.iter().map(|id| id.0))
+    };
+    assert_eq!(successors(3, &[3, 4]), [3]);
+    assert!(successors(3, &[]).is_empty(), "the broker has stopped");
+    assert!(successors(3, &ALL).is_empty(), "no link is broken");
+    assert!(successors(2, &[3, 4]).is_empty());
+}

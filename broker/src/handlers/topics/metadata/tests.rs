@@ -1,8 +1,10 @@
 //! Tests of Metadata requests in every version.
 #![allow(clippy::unwrap_used)]
 
+use ottla_controller::decide::{DiskProblem, DiskProblems};
 use ottla_protocol::messages::metadata_request::MetadataRequestTopic;
 use ottla_protocol::messages::{MetadataRequest, MetadataResponse, StrBytes, TopicName};
+use ottla_protocol::types::BrokerId;
 use uuid::Uuid;
 
 use crate::handlers::testing::TestBroker;
@@ -296,4 +298,33 @@ fn thousands_of_topics_with_short_names_may_be_asked_for_in_every_version() {
         let response = ask(&broker, version, Some(topics.collect()));
         assert_eq!(response.topics.len(), 20_000, "version {version}");
     }
+}
+
+#[test]
+fn a_broker_with_stale_metadata_leaves_itself_out_unless_nobody_else_can_serve() {
+    let test = TestBroker::new();
+    test.create_topic("alone", 1);
+    test.apply_records(&[test.registration(2, 1, false)]);
+    test.create_topic_with("both", 2, 2);
+    // Returns the controller, the brokers, the sorted leaders, and whether the response is tagged.
+    let told = |topic| {
+        let response = ask(&test, 12, Some(vec![by_name(topic)]));
+        let brokers = Vec::from_iter(response.brokers.iter().map(|it| it.node_id.0));
+        let partitions = response.topics[0].partitions.iter();
+        let mut leaders = Vec::from_iter(partitions.map(|it| it.leader_id.0));
+        leaders.sort_unstable();
+        let is_tagged = !response.unknown_tagged_fields.is_empty();
+        (response.controller_id.0, brokers, leaders, is_tagged)
+    };
+    let as_usual = (1, vec![1, 2], vec![1, 2], false);
+    assert_eq!(told("both"), as_usual);
+    test.broker.controller.lease().set_behind(true);
+    assert_eq!(told("both"), (2, vec![2], vec![-1, 2], true));
+    assert_eq!(told("alone"), (2, vec![1, 2], vec![1], true));
+    let full = DiskProblem {
+        metadata: true,
+        ..DiskProblem::default()
+    };
+    test.set_peer_disk_problems(DiskProblems([(BrokerId(2), full)].into()));
+    assert_eq!(told("both"), as_usual, "the other is no better");
 }
