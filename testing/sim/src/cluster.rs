@@ -27,6 +27,7 @@ mod greetings;
 mod leftovers;
 mod machine;
 mod network;
+mod new_topics;
 pub mod operations;
 mod operator;
 mod plain_producer;
@@ -78,7 +79,7 @@ use founder::Founder;
 use greetings::InFlightHeartbeat;
 use leftovers::Leftovers;
 use machine::{Machine, Process};
-use network::Network;
+use network::{Network, Payload};
 use operator::OperatorPlan;
 
 /// How long faults are injected.
@@ -322,6 +323,7 @@ impl World {
         }
         self.simulate_slowness()?;
         self.restart_with_stale_name()?;
+        self.create_topic_beside_full_disk()?;
         self.replace_cluster()
     }
 
@@ -616,6 +618,13 @@ impl World {
             }
             if let (Some(defect), Some(machine)) = (self.defect, machine)
                 && !defect.corrupt_message(&mut packet.what, machine)
+            {
+                continue;
+            }
+            // As in the server, a refused connection is not reported once a new process has one.
+            if let (Payload::Ended(_), [Some(to), Some(from)]) = (&packet.what, ends)
+                && !from.is_down()
+                && self.are_connected(from, to)
             {
                 continue;
             }

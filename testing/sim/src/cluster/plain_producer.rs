@@ -2,6 +2,7 @@
 //! write again, and may then store it twice, so any error fails the run.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use ottla_config::ListenerName;
 use ottla_protocol::batch::BatchBuilder;
@@ -20,6 +21,8 @@ const VERSION: i16 = 9;
 const IN_FLIGHT_MAX: usize = 20;
 /// Kafka's default of `request.timeout.ms`.
 const TIMEOUT_MS: i32 = 30_000;
+/// How long a write may wait once the cluster has dealt with all faults.
+const FINISH_MAX: Duration = Duration::from_secs(10);
 
 /// A client of one partition, whose leader must not change.
 pub(super) struct PlainProducer {
@@ -28,6 +31,7 @@ pub(super) struct PlainProducer {
     link: Option<Link>,
     last_value: Value,
     in_flight: VecDeque<Value>,
+    is_retired: bool,
 }
 
 impl PlainProducer {
@@ -38,6 +42,7 @@ impl PlainProducer {
             link: None,
             last_value: u64::from(number) << 32,
             in_flight: VecDeque::new(),
+            is_retired: false,
         }
     }
 
@@ -52,7 +57,8 @@ impl PlainProducer {
         };
         let open = || Link::open(broker, 0, ListenerName::new("PLAINTEXT"));
         let link = self.link.get_or_insert_with(open);
-        if self.in_flight.len() < IN_FLIGHT_MAX && world.rng.random_ratio(1, 50) {
+        let may_send = !self.is_retired && self.in_flight.len() < IN_FLIGHT_MAX;
+        if may_send && world.rng.random_ratio(1, 50) {
             self.last_value += 1;
             let mut batch = BatchBuilder::new();
             let value = self.last_value.to_be_bytes();
@@ -73,6 +79,29 @@ impl PlainProducer {
             }
             let values = Vec::from_iter(self.in_flight.pop_front());
             (world.model).ack(&self.topic, 0, answer.base_offset, &values)?;
+        }
+        Ok(())
+    }
+}
+
+impl World {
+    /// Waits until the producers have written something, and all their writes are acknowledged.
+    pub(super) fn finish_writes(
+        &mut self,
+        mut producers: Vec<PlainProducer>,
+    ) -> Result<(), Violation> {
+        let give_up_at = self.clock.elapsed() + FINISH_MAX;
+        while !producers.is_empty() {
+            self.step()?;
+            for producer in &mut producers {
+                producer.step(self)?;
+                producer.is_retired |= !producer.in_flight.is_empty();
+            }
+            producers.retain(|it| !(it.is_retired && it.in_flight.is_empty()));
+            if self.clock.elapsed() > give_up_at {
+                let what = format!("a write is not acknowledged: {}", self.state());
+                return Err(Violation::Stuck { what });
+            }
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Request helpers for the clients of [`super::states`], [`super::bank`] and [`super::queue`].
+//! Request helpers for the clients that send one request at a time.
 
 use std::time::Duration;
 

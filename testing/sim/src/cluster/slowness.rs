@@ -2,11 +2,15 @@
 //! shorter than those: slow and stalled disks, pauses, network gaps and narrow links. Apache Kafka
 //! only waits then. So no write may fail, no leader may change, and a narrow link may shrink no
 //! ISR.
+//!
+//! Two faults last longer than the session timeout, and give no reason for an election either: a
+//! broken link between two nodes, and a pause of all nodes.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use ottla_broker::cluster::controller_handle::ControllerHandle as _;
 use ottla_protocol::types::LeaderEpoch;
 use rand::Rng as _;
 use rand::seq::SliceRandom as _;
@@ -19,6 +23,8 @@ use crate::model::Violation;
 const FAULT_MS: Range<u64> = 1_500..5_000;
 /// A link stays narrow for longer, but for much less than `replica.lag.time.max.ms`.
 const NARROW: Duration = Duration::from_secs(10);
+/// The duration of the faults that outlast a session.
+const LONG: Duration = Duration::from_secs(13);
 /// The time between two faults.
 const CALM: Duration = Duration::from_secs(4);
 /// The number of the first plain producer, which no other producer has.
@@ -31,6 +37,9 @@ enum Fault {
     Pause,
     NetworkGap,
     NarrowLinks,
+    /// The quorum leader and one other node do not hear each other.
+    BrokenLink,
+    PauseOfAll,
 }
 
 impl World {
@@ -54,9 +63,14 @@ impl World {
             Fault::Pause,
             Fault::NetworkGap,
             Fault::NarrowLinks,
+            Fault::BrokenLink,
         ];
         faults.shuffle(&mut self.rng);
-        for fault in faults {
+        for fault in faults.into_iter().chain([Fault::PauseOfAll]) {
+            if fault == Fault::PauseOfAll {
+                // A broker rightly refuses writes until it has renewed its lease.
+                self.finish_writes(std::mem::take(&mut producers))?;
+            }
             let ends_at = self.begin_fault(fault);
             let mut in_sync = self.replicas_in_sync();
             while self.clock.elapsed() < ends_at + CALM {
@@ -83,13 +97,19 @@ impl World {
     fn begin_fault(&mut self, fault: Fault) -> Duration {
         let lasts = match fault {
             Fault::NarrowLinks => NARROW,
+            Fault::BrokenLink | Fault::PauseOfAll => LONG,
             _ => Duration::from_millis(self.rng.random_range(FAULT_MS)),
         };
         let ends_at = self.clock.elapsed() + lasts;
         let mut victims = Vec::from_iter(0..self.machines.len());
         victims.shuffle(&mut self.rng);
+        let quorum_leader = self.controller().and_then(|it| it.quorum().leader);
+        if fault == Fault::BrokenLink {
+            victims.retain(|at| quorum_leader != Some(self.machines[*at].id));
+        }
         victims.truncate(match fault {
-            Fault::Pause | Fault::NetworkGap => 1,
+            Fault::Pause | Fault::NetworkGap | Fault::BrokenLink => 1,
+            Fault::PauseOfAll => self.machines.len(),
             Fault::StalledDisks => self.rng.random_range(1..=2),
             Fault::SlowDisks | Fault::NarrowLinks => self.rng.random_range(1..=3),
         });
@@ -99,9 +119,15 @@ impl World {
             match fault {
                 Fault::SlowDisks => machine.slow_until = ends_at,
                 Fault::StalledDisks => machine.hung_until = ends_at,
-                Fault::Pause => machine.frozen_until = ends_at,
+                Fault::Pause | Fault::PauseOfAll => machine.frozen_until = ends_at,
                 Fault::NarrowLinks => machine.narrow_until = ends_at,
                 Fault::NetworkGap => self.isolate(at),
+                Fault::BrokenLink => {
+                    if let Some(leader) = quorum_leader {
+                        self.network.cut(leader, machine.id);
+                        self.network.cut(machine.id, leader);
+                    }
+                }
             }
         }
         self.summary.mild_faults += 1;
