@@ -8,6 +8,9 @@
 //! random step before its first block, when a mirror is released, and in a quorum recovery. The
 //! first step is part of an allocation, so adopted clusters and those of earlier releases take it
 //! too.
+//!
+//! A cluster cannot tell that all its disks were put back to an older copy. Every block therefore
+//! begins after a small random gap, so that it is unlikely to repeat a block of the lost history.
 
 use ottla_protocol::types::{BrokerId, ProducerId};
 use rand::Rng;
@@ -28,7 +31,11 @@ pub const PRODUCER_ID_STEP_MIN: i64 = 1 << 32;
 const FIRST_STEP_MAX: i64 = 1 << 51;
 /// A later step tells copies of one cluster apart. There is room for over 40,000 of them.
 const LATER_STEP_MAX: i64 = 1 << 38;
-/// No step passes this id. That leaves 2^48 ids below 2^53, up to which JSON numbers are exact.
+/// The largest gap before a block. About 2,000 blocks fit within the smallest step, and brokers
+/// take older ids for those of another cluster.
+const GAP_MAX: i64 = 1 << 22;
+/// No step or gap passes this id. That leaves 2^48 ids below 2^53, up to which JSON numbers are
+/// exact.
 const STEP_CEILING: i64 = (1 << 53) - (1 << 48);
 
 /// Returns the next producer id after a random step, or `next` if there is no room for the step.
@@ -37,7 +44,10 @@ pub(crate) fn random_step(next: ProducerId, rng: &mut impl Rng) -> ProducerId {
         true => FIRST_STEP_MAX,
         false => LATER_STEP_MAX,
     };
-    let step = rng.random_range(PRODUCER_ID_STEP_MIN..step_max);
+    advance(next, rng.random_range(PRODUCER_ID_STEP_MIN..step_max))
+}
+
+fn advance(next: ProducerId, step: i64) -> ProducerId {
     let advanced = next.0.checked_add(step).filter(|id| *id <= STEP_CEILING);
     advanced.map_or(next, ProducerId)
 }
@@ -48,10 +58,11 @@ pub(super) fn allocate(
     broker_epoch: BrokerEpoch,
     rng: &mut impl Rng,
 ) -> Decision {
-    let mut first = image.next_producer_id;
-    if first.0 < PRODUCER_ID_STEP_MIN {
-        first = random_step(first, rng);
-    }
+    let next = image.next_producer_id;
+    let first = match next.0 < PRODUCER_ID_STEP_MIN {
+        true => random_step(next, rng),
+        false => advance(next, rng.random_range(0..GAP_MAX)),
+    };
     match check(image, broker_id, broker_epoch, first) {
         Ok(next_producer_id) => {
             let block = ProducerIdBlock {

@@ -777,7 +777,7 @@ fn producer_ids_come_in_blocks_that_never_overlap_and_only_to_the_current_proces
         }
     };
     let firsts: Vec<i64> = (0..3).map(|_| allocate(1, broker_epoch).unwrap()).collect();
-    assert_eq!(firsts, [0, 1000, 2000].map(|later| firsts[0] + later));
+    assert!(firsts.windows(2).all(|two| two[0] + 1_000 <= two[1]));
     let stale = BrokerEpoch(broker_epoch.0 - 1);
     assert_eq!(
         allocate(1, stale),

@@ -38,18 +38,31 @@ fn clusters_with_the_same_metadata_issue_different_ids() {
 }
 
 #[test]
+fn a_cluster_that_is_put_back_to_an_older_copy_issues_other_ids() {
+    let mut cluster = Cluster::with_brokers(1);
+    allocate(&mut cluster);
+    let copy = cluster.image.clone();
+    let lost = [(); 3].map(|()| allocate(&mut cluster));
+    cluster.image = copy;
+    for _ in 0..3 {
+        let first = allocate(&mut cluster);
+        assert!(lost.iter().all(|it| it.abs_diff(first) >= 1_000), "{first}");
+    }
+}
+
+#[test]
 fn the_release_of_a_mirror_advances_the_ids_and_other_changes_do_not() {
     let mut cluster = Cluster::with_brokers(1);
     cluster.create(topic("a")).unwrap();
     let first = allocate(&mut cluster);
     configure(&mut cluster, MIRROR_OF, ConfigOp::Set("restore:x".into()));
     configure(&mut cluster, "retention.ms", ConfigOp::Set("1".into()));
-    assert_eq!(allocate(&mut cluster), first + 1_000);
+    assert!(allocate(&mut cluster) < first + PRODUCER_ID_STEP_MIN);
     configure(&mut cluster, MIRROR_OF, ConfigOp::Delete);
     let released = allocate(&mut cluster);
     assert!(released > first + PRODUCER_ID_STEP_MIN);
     configure(&mut cluster, MIRROR_OF, ConfigOp::Delete);
-    assert_eq!(allocate(&mut cluster), released + 1_000);
+    assert!(allocate(&mut cluster) < released + PRODUCER_ID_STEP_MIN);
 }
 
 #[test]

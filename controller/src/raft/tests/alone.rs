@@ -92,7 +92,7 @@ fn everything_is_there_again_after_a_restart_and_epochs_go_on() {
     assert!(alone.broker_epoch > epoch);
     let image = alone.controller.image();
     assert_eq!(leader_epoch(&image, "topic-0"), Some(LeaderEpoch(1)));
-    assert_eq!(alone.producer_ids().unwrap(), first_producer_id + 1000);
+    assert!(alone.producer_ids().unwrap() >= first_producer_id + 1000);
     alone.create("later").unwrap();
     let image = alone.controller.image();
     let later = image.topics.by_name("later").unwrap().id;
