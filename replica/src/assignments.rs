@@ -10,6 +10,7 @@ mod create;
 pub(crate) mod rename;
 
 use std::collections::BTreeSet;
+use std::io::ErrorKind::{QuotaExceeded, StorageFull};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
@@ -459,7 +460,19 @@ pub fn new_log(
     }
     let mut log = Log::create(Arc::clone(&place.disk), &dir, topic_id, config)?;
     if is_replicated || applier.log_dirs.are_several() || place.ignores_case() {
-        log.create_now()?;
+        // On a disk that ignores case, only the folder reserves the name.
+        let may_wait = !place.ignores_case() && !place.disk.exists(&dir).unwrap_or(true);
+        match log.create_now() {
+            // The first append creates the folder instead, so that the replica needs no restart
+            // when space returns.
+            Err(LogError::Io { source, .. })
+                if may_wait && matches!(source.kind(), StorageFull | QuotaExceeded) =>
+            {
+                // The new folder has at most an empty metadata file.
+                let _ = place.disk.remove_dir_all(&dir);
+            }
+            created => created?,
+        }
     }
     Ok(log)
 }

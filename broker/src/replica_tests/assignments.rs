@@ -48,3 +48,20 @@ fn logs_that_were_made_at_last_are_not_taken_for_some_that_came_too_late() {
     logs.sort();
     assert_eq!(logs, ["t-0", "t-1"]);
 }
+
+#[test]
+fn a_replica_that_is_created_on_a_full_disk_takes_records_when_space_returns() {
+    // With two directories, a partition's folder is created at once.
+    let test = TestBroker::with_disks(2, &[]);
+    let limit = |bytes| {
+        test.disks
+            .iter()
+            .for_each(|it| it.set_capacity_bytes(bytes))
+    };
+    limit(Some(0));
+    test.create_topic("t", 1);
+    assert!(test.try_append("t", 0, &[b"early"]).is_err());
+    limit(None);
+    test.append("t", 0, &[b"later"]);
+    assert_eq!(test.values("t", 0), [b"later"]);
+}

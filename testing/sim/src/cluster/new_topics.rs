@@ -51,7 +51,10 @@ impl World {
         self.find_leader(full)?;
         self.topics.push(TOPIC.to_owned());
         self.finish_writes(vec![PlainProducer::new(PRODUCER, TOPIC, -1)])?;
-        self.heal_faults();
+        // The node must catch up without a restart.
+        self.machines[at]
+            .disks()
+            .for_each(|disk| disk.set_capacity_bytes(None));
         self.verify()
     }
 
