@@ -128,6 +128,8 @@ pub enum PartitionError {
     Overtaken,
     #[error("an earlier batch of the producer may be missing; send the oldest batch again")]
     EarlierBatchAwaited,
+    #[error("the partition has no earlier batch of the producer; abort, and begin a new epoch")]
+    SequenceUnknown,
     #[error(
         "the topic is a mirror (see its ottla.mirror.of) and takes no records from producers: \
          write to its source, or promote it with `ottla link promote`"

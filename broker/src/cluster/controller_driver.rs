@@ -625,7 +625,7 @@ impl ControllerDriver {
             .controller
             .is_stalled()
             .then(|| heartbeats.announced_leader());
-        announced.flatten().or(self.controller.leader())
+        announced.flatten().or_else(|| self.controller.leader())
     }
 
     /// Whether this node may be unable to apply the command, and a client can use its result on

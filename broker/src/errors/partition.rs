@@ -17,6 +17,7 @@ error_codes! {
         Tiered => OFFSET_MOVED_TO_TIERED_STORAGE,
         Mirror | NoMirror => POLICY_VIOLATION,
         BadBatchRange => INVALID_RECORD,
+        SequenceUnknown => UNKNOWN_PRODUCER_ID,
         TransactionEnded => INVALID_TXN_STATE,
         TooFewInSync | InMinority | Unreleased | Overtaken => NOT_ENOUGH_REPLICAS,
         // Every client retries on this error, and knows that nothing was stored.

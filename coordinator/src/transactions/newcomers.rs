@@ -1,9 +1,9 @@
 //! Transactional producers that keep running while this cluster takes the place of their own.
 //!
-//! Transactional ids are not copied, so the coordinator does not know such a producer. Older clients
-//! answer INVALID_PRODUCER_ID_MAPPING by aborting and initializing again, but for newer ones
-//! (KIP-890) it is fatal. They are told to abort instead, and the abort gives them a producer id of
-//! this cluster. A commit stays fatal, because the other cluster may or may not have made it.
+//! Transactional ids are not copied, so the coordinator does not know such a producer. Older
+//! clients answer INVALID_PRODUCER_ID_MAPPING by aborting and initializing again, but for newer
+//! ones (KIP-890) it is fatal. They are told to abort instead, and the abort gives them a producer
+//! id of this cluster. A commit stays fatal, because the other cluster may or may not have made it.
 
 use ottla_protocol::error::ErrorCode;
 
@@ -29,8 +29,8 @@ impl TransactionCoordinator {
             && (context.is_foreign)(producer.id)
     }
 
-    /// Answers a newcomer's abort with its new producer id. Only InitProducerId carries a producer's
-    /// transaction timeout, so it gets the longest.
+    /// Answers a newcomer's abort with its new producer id. Only InitProducerId carries a
+    /// producer's transaction timeout, so it gets the longest.
     pub(super) fn admit_newcomer(
         &mut self,
         context: &mut TransactionContext<'_>,

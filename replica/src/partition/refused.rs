@@ -23,7 +23,7 @@ pub(super) const PRODUCERS_MAX: usize = 10_000;
 /// large, and drop invalid records.
 pub(super) fn is_sent_again(error: &PartitionError) -> bool {
     match error {
-        PartitionError::Mirror => false,
+        PartitionError::Mirror | PartitionError::SequenceUnknown => false,
         PartitionError::Append(error) => matches!(
             error,
             AppendError::MessageTooLarge { .. }

@@ -63,6 +63,19 @@ impl Guard {
                 inner.check_leads()?;
                 check_first_sequence(header)
             }
+            // The log knows the producer only from a marker, as when a transaction was aborted
+            // while its topic was created again. A wrong sequence would be fatal for librdkafka.
+            TransactionStatus::Begins(Some(_))
+                if self != Guard::Epoch && header.base_sequence > 0 =>
+            {
+                let entry = inner.log()?.producer(header.producer_id)?;
+                match entry
+                    .is_some_and(|it| it.epoch == header.producer_epoch && it.last_sequence() < 0)
+                {
+                    true => Err(PartitionError::SequenceUnknown),
+                    false => Ok(()),
+                }
+            }
             _ => Ok(()),
         }
     }

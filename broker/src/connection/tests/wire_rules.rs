@@ -78,8 +78,8 @@ fn a_transactional_batch_needs_a_transactional_id() {
     let id = TransactionalId(StrBytes::from_static_str("tx"));
     let named = request.with_transactional_id(Some(id));
     let response = wire.call(9, &named);
-    // No transaction coordinator is known yet, which the producer may retry.
-    assert_eq!(response.responses[0].partition_responses[0].error_code, 19);
+    // The coordinator does not know the transactional id.
+    assert_eq!(response.responses[0].partition_responses[0].error_code, 49);
     assert_eq!(wire.produce(0, &sent), (0, 0), "nothing was written");
 }
 

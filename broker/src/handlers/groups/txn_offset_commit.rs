@@ -165,9 +165,13 @@ fn error_for_client(error: ErrorCode, version: i16) -> ErrorCode {
 
 fn response(
     request: &TxnOffsetCommitRequest,
-    refused: Vec<Option<ErrorCode>>,
+    mut refused: Vec<Option<ErrorCode>>,
     committed: Committed,
 ) -> TxnOffsetCommitResponse {
+    // Java's producer retries an unknown topic id for ever, and cannot abort meanwhile.
+    if committed == Err(ErrorCode::TRANSACTION_ABORTABLE) {
+        refused.clear();
+    }
     let mut result = results(refused, committed);
     let topics = request.topics.iter();
     let topics = topics.map(|topic| topic_response(topic, &mut result));

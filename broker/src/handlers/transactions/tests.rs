@@ -222,6 +222,10 @@ fn a_producer_of_another_cluster_aborts_its_transaction_and_continues_with_a_new
     let unknown = ErrorCode::INVALID_PRODUCER_ID_MAPPING.0;
     assert_eq!(client.produce(NEW, foreign, 3), abortable);
     assert_eq!(client.produce(OLD, foreign, 3), unknown);
+    let mut offsets = Client::offset(foreign, 1);
+    offsets.topics[0].topic_id = uuid::Uuid::from_u128(9);
+    let response = client.broker.call(6, offsets);
+    assert_eq!(response.topics[0].partitions[0].error_code, abortable);
     let committed = client.end(5, foreign, true);
     assert_eq!(committed, Err(unknown), "its cluster may have committed");
     let next = client.end(5, foreign, false).unwrap();

@@ -72,6 +72,9 @@ impl Nodes {
     /// Lets these nodes exchange heartbeats with the voters among them, four times a second.
     fn run(&self, running: &[i32], ms: std::ops::RangeInclusive<u64>) {
         for ms in ms.step_by(250) {
+            for node in &self.nodes {
+                node.note_progress(self.at(ms));
+            }
             for id in running {
                 let voters = running.iter().filter(|voter| **voter < 4 && *voter != id);
                 self.beat(*id, &Vec::from_iter(voters.copied()), ms);
@@ -284,8 +287,6 @@ fn the_quorum_is_handed_over_only_for_a_broker_that_another_voter_still_hears() 
         nodes.node(1).note_level(Level(level));
         nodes.run(&ALL, 0..=0);
         for ms in (250..=3_000).step_by(250) {
-            ALL.iter()
-                .for_each(|id| nodes.node(*id).note_progress(nodes.at(ms)));
             nodes.run(heard_by_others, ms..=ms);
             nodes.run(&[1, 2, 3], ms..=ms);
         }

@@ -41,6 +41,17 @@ fn a_producer_goes_on_with_its_sequence_in_a_topic_that_was_made_again() {
 }
 
 #[test]
+fn a_later_sequence_after_a_transaction_without_records_is_not_fatal() {
+    let client = Client::new();
+    let producer = client.init();
+    assert_eq!(client.add(producer, &["t"]), [0]);
+    assert!(client.end(3, producer, false).is_ok());
+    assert_eq!(client.add(producer, &["t"]), [0]);
+    let errors = [52, 0].map(|sequence| client.produce(OLD, producer, sequence));
+    assert_eq!(errors, [ErrorCode::UNKNOWN_PRODUCER_ID.0, 0]);
+}
+
+#[test]
 fn a_sequence_that_is_used_again_after_an_abort_is_not_taken_for_a_duplicate() {
     let client = Client::new();
     let producer = client.init();
