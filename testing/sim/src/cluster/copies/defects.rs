@@ -49,7 +49,11 @@ pub(super) fn scenario_for(defect: Defect) -> Scenario {
                 retention_ms: Some(RETENTION_MS),
                 ..unclean_topic()
             };
-            scenario.overthrow = Some(Overthrow::default());
+            // An archive that works usually copies the new records before they expire.
+            scenario.overthrow = Some(Overthrow {
+                meets_outage: true,
+                ..Overthrow::default()
+            });
         }
         Defect::TableHoldsIgnoreTruncations => {
             topic = Topic {
