@@ -330,7 +330,8 @@ pub struct Bounds {
     /// If the brokers archive the topic: the first offset that this replica keeps for them.
     #[serde(default)]
     pub held_from: Option<i64>,
-    /// The leader epoch of the last election that may have lost committed records.
+    /// The leader epoch of the last election that may have lost committed records, or of a later
+    /// failback that has truncated the log below its present start.
     #[serde(default)]
     pub unsafe_epoch: Option<LeaderEpoch>,
     /// How far the compaction that `ottla.compact.to` requests has finished.

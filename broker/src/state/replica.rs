@@ -53,6 +53,19 @@ impl<'a> Hosted<'a> {
             tier_wait,
         }
     }
+
+    /// Returns [`Bounds::unsafe_epoch`]. While the log has the offset at which a failback has
+    /// truncated it, a copy finds that truncation by itself.
+    fn unsafe_epoch(&self, log_start: Offset) -> Option<LeaderEpoch> {
+        let image = self.states.metadata.image();
+        let (id, index) = (self.partition.topic_id, self.partition.index);
+        let election = image.topics.last_unsafe_election(id, index);
+        let partition = image.topics.partition(id, index);
+        let truncation = partition.and_then(|partition| partition.truncation());
+        let hidden = truncation.filter(|truncation| truncation.offset < log_start);
+        let of_election = election.map(|election| election.leader_epoch);
+        of_election.max(hidden.map(|truncation| truncation.leader_epoch))
+    }
 }
 
 impl Source for Hosted<'_> {
@@ -173,9 +186,7 @@ impl Replica for Hosted<'_> {
             last_epoch: Some(last_epoch.map_err(refusal)?),
             cleaned_to: history.cleaned_to.0,
             forced_to: (self.partition.forced_compaction()).map_or(0, |it| it.done_to.0),
-            unsafe_epoch: (self.states.metadata.image().topics)
-                .last_unsafe_election(self.partition.topic_id, self.partition.index)
-                .map(|election| election.leader_epoch),
+            unsafe_epoch: self.unsafe_epoch(marks.log_start_offset),
             held_from: guards.archive.map(|offset| offset.0),
             first_due: past_links
                 .and_then(|links| links.first_due(&self.partition.topic, self.partition.index)),

@@ -3,6 +3,14 @@
 
 use std::time::Duration;
 
+use ottla_protocol::link::{self, TRUNCATE_PREFIX};
+use ottla_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use ottla_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
+use ottla_protocol::messages::{AlterConfigsRequest, DeleteRecordsRequest, TopicName};
+use ottla_protocol::mirror::MIRROR_OF;
+use ottla_protocol::types::LeaderEpoch;
 use ottla_replica::clock::{Clock as _, RealClock};
 use ottla_replica::task::Notifier;
 use ottla_state::Offsets;
@@ -85,6 +93,50 @@ fn run(test: &TestBroker, lane: Lane, most: usize) -> usize {
 
 fn is_done(test: &TestBroker, ticket: u64) -> bool {
     matches!(call(test, Work::Ticket(ticket)), Reply::Done(all) if all.iter().all(Result::is_ok))
+}
+
+#[test]
+fn a_copy_learns_of_a_failback_whose_reused_offsets_have_been_removed() {
+    let test = &broker();
+    let hides_truncation = || {
+        let ask = query(test, Query::CutPosition(CutPoint::Latest));
+        let ticket = begin(test, vec![ask]);
+        run(test, Lane::Quick, 1);
+        let Reply::Done(answers) = call(test, Work::Ticket(ticket)) else {
+            panic!("the query has not finished");
+        };
+        let [Ok(Answer::CutPosition(position))] = &answers[..] else {
+            panic!("{answers:?}");
+        };
+        position.bounds.hides_truncation_after(LeaderEpoch(0))
+    };
+    let trim = |offset| {
+        let topic = DeleteRecordsTopic::default()
+            .with_name(TopicName("t".into()))
+            .with_partitions(vec![DeleteRecordsPartition::default().with_offset(offset)]);
+        let response = test.call(2, DeleteRecordsRequest::default().with_topics(vec![topic]));
+        assert_eq!(response.topics[0].partitions[0].low_watermark, offset);
+    };
+    test.append("t", 0, &[b"diverged"]);
+    test.sync("t", 0);
+    let id = test.image().topics.by_name("t").unwrap().id;
+    test.set_config(TOPIC, "t", MIRROR_OF, &link::frozen_mark("l"));
+    let truncation = AlterableConfig::default()
+        .with_name(format!("{TRUNCATE_PREFIX}{id}.0").into())
+        .with_value(Some("3".into()));
+    let link = AlterConfigsResource::default()
+        .with_resource_type(link::RESOURCE_TYPE)
+        .with_resource_name("l".into())
+        .with_configs(vec![truncation]);
+    let response = test.call(2, AlterConfigsRequest::default().with_resources(vec![link]));
+    assert_eq!(response.responses[0].error_code, 0, "{response:?}");
+    test.set_config(TOPIC, "t", MIRROR_OF, "");
+    test.append("t", 0, &[b"d", b"e", b"f"]);
+    test.sync("t", 0);
+    trim(3);
+    assert!(!hides_truncation());
+    trim(6);
+    assert!(hides_truncation());
 }
 
 #[test]
