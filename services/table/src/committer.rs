@@ -174,7 +174,8 @@ impl Committer {
         if definition.is_log() {
             step.missing
                 .retain(|gap| properties.upkeep.backlog == 0 || !properties.position.had_gap(gap));
-            step.missing = self.losses(source.brokers, &cut, step.missing, is_new)?;
+            let needed = properties.position.resume();
+            step.missing = self.losses(source.brokers, &cut, step.missing, &needed, is_new)?;
         }
         let mut table = match self.table.take().filter(|_| !is_new) {
             Some(table) => table,
@@ -278,12 +279,13 @@ impl Committer {
         Err(self.store.stopped(partition))
     }
 
-    /// Returns the losses of a log table, given the gaps after its position.
+    /// Returns the losses of a log table, given the gaps of its step from the offsets `needed`.
     fn losses(
         &self,
         brokers: &mut dyn Brokers,
         cut: &ResolvedCut,
         gaps: Vec<Gap>,
+        needed: &[i64],
         is_new: bool,
     ) -> Outcome<Vec<Gap>> {
         if let Some(history) = self.history.as_ref().filter(|_| is_new) {
@@ -293,7 +295,8 @@ impl Committer {
             return Ok(gaps);
         }
         let logs = Logs::of(brokers, cut)?;
-        Ok(gaps.into_iter().filter_map(|gap| logs.loss(gap)).collect())
+        let losses = gaps.into_iter().filter_map(|gap| logs.loss(gap, needed));
+        Ok(losses.collect())
     }
 
     /// Deletes the files that only expired snapshots used. Fails if the newest snapshot lacks one.

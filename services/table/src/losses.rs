@@ -35,12 +35,16 @@ impl Logs {
         Ok(Logs(positions.iter().map(|it| it.bounds).collect()))
     }
 
-    /// Returns the part of a gap after a table's position that is a loss. A mirror also copies the
-    /// gaps of its source: the offsets before its first record, and those that were compacted.
-    pub(crate) fn loss(&self, gap: Gap) -> Option<Gap> {
+    /// Returns the part of a gap that is a loss of a table that needs the records from `needed` on.
+    /// A mirror also copies the gaps of its source: the offsets before its first record, and those
+    /// that were compacted.
+    pub(crate) fn loss(&self, gap: Gap, needed: &[i64]) -> Option<Gap> {
         let (partition, mut offsets) = gap;
         let log = &self.0[partition as usize];
-        if log.is_mirror && offsets.start == 0 {
+        // After a failback, the table has older rows than the link's first record.
+        let was_read = Some(&offsets.end) <= needed.get(partition as usize);
+        let doubts_rows = was_read && log.unsafe_epoch.is_some();
+        if log.is_mirror && offsets.start == 0 && !doubts_rows {
             offsets.start = log.first_due.unwrap_or(log.log_start);
         }
         // The compacted offsets stay when a mirror is promoted.
@@ -56,7 +60,7 @@ impl Logs {
             let first = needed.get(partition as usize).copied().unwrap_or(0);
             (partition, first..log.log_start.max(log.compacted_to))
         });
-        Vec::from_iter(gaps.filter_map(|gap| self.loss(gap)))
+        Vec::from_iter(gaps.filter_map(|gap| self.loss(gap, needed)))
     }
 
     /// Returns the losses before a table's first commit. No position shows where such a gap begins,
@@ -260,5 +264,18 @@ mod tests {
         assert!(!had(&[], &[]) && !had(&[("ottla.table", "state")], &[]));
         assert!(!had(&[log], &[("ottla.table.id", "earlier")]));
         assert!(!had(&[log, (MIRROR_OF, "restore:x")], &[]));
+    }
+
+    #[test]
+    fn rows_that_a_failback_has_voided_are_a_loss_although_its_link_began_after_them() {
+        let logs = Logs(vec![Bounds {
+            log_start: 48,
+            is_mirror: true,
+            first_due: Some(48),
+            unsafe_epoch: Some(LeaderEpoch::FIRST_OF_MIRROR),
+            ..Bounds::default()
+        }]);
+        assert_eq!(logs.loss((0, 0..32), &[32]), Some((0, 0..32)));
+        assert_eq!(logs.loss((0, 0..48), &[0]), None);
     }
 }
