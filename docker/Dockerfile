@@ -19,9 +19,10 @@ RUN scripts/build && install -D /cache/target/release/ottla /out/ottla
 
 FROM debian:bookworm-slim
 # CA certificates for archives, identity providers and links; openssl for the health check over
-# HTTPS; nc for the health checks of compose files.
+# HTTPS; nc for the health checks of compose files; the library that Kerberos loads.
 RUN apt-get update \
-    && apt-get install --yes --no-install-recommends ca-certificates netcat-openbsd openssl \
+    && apt-get install --yes --no-install-recommends ca-certificates libgssapi-krb5-2 \
+        netcat-openbsd openssl \
     && rm -rf /var/lib/apt/lists/*
 # Group 0 may write to the data folders, for containers that run with another user id, such as 1001.
 RUN groupadd --gid 1000 appuser \

@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use ottla_config::ListenerName;
-use ottla_protocol::frame::{FRAME_LEN_BYTES, Piece};
+use ottla_protocol::frame::{FRAME_LEN_BYTES, FrameError, Piece};
 use ottla_protocol::messages::ApiKey;
 use ottla_replica::flusher::Submission;
 use ottla_replica::purgatory::ConnectionSignal;
@@ -170,6 +170,14 @@ impl Connection {
         self.authenticator.as_ref()?.deadline()
     }
 
+    fn revocation_deadline(&self) -> Option<Instant> {
+        self.authenticator.as_ref()?.revocation_deadline()
+    }
+
+    fn awaits_bare_message(&self) -> bool {
+        self.authenticator.as_ref().is_some_and(|it| it.is_bare())
+    }
+
     /// Whether the in-flight limit is reached. Nothing is read until an in-flight request
     /// completes.
     pub fn is_full(&self) -> bool {
@@ -235,6 +243,10 @@ impl Connection {
                     }
                 }
                 Ok(None) => return false,
+                Err(FrameError::NotPositive { len: 0 }) if self.awaits_bare_message() => {
+                    self.input.skip_empty_frame();
+                    self.begin(BytesMut::new(), now);
+                }
                 Err(error) => {
                     let peer = self.client.peer;
                     tracing::debug!(%peer, %error, "closing the connection: invalid frame length");
@@ -251,6 +263,15 @@ impl Connection {
     /// Closes the connection if the client has exceeded a timeout. `process` does this too; call
     /// this method when nothing can be processed because the client is not reading its responses.
     pub fn check_timeouts(&mut self, now: Instant) {
+        if let Some(authenticator) = &mut self.authenticator {
+            authenticator.check_credential(&*self.broker.clock, now);
+            if authenticator
+                .revocation_deadline()
+                .is_some_and(|at| at <= now)
+            {
+                self.close.get_or_insert(CloseReason::Revoked);
+            }
+        }
         let reason = self.timeouts.check(now, self.activity());
         let auth_close_reason = self
             .auth_close_reason()
@@ -402,7 +423,7 @@ impl Connection {
             .into_iter()
             .chain(client)
             .chain(unmuted)
-            .chain(self.login_deadline())
+            .chain(self.login_deadline().or_else(|| self.revocation_deadline()))
             .min()
     }
 

@@ -1,5 +1,6 @@
 //! Builds the TLS configuration and SASL credentials from Java or librdkafka client properties.
 
+pub(crate) mod java_options;
 pub(crate) mod msk;
 
 use std::collections::BTreeMap;

@@ -348,6 +348,8 @@ pub(crate) fn client_options(properties: &Properties, timeout: Duration) -> Outc
     {
         tips::use_cluster(addresses);
     }
+    let mut with_credentials = properties.clone();
+    access::java_options::add_jaas_file(&mut with_credentials);
     Ok(ClientOptions {
         bootstrap: addresses(bootstrap.map_or("localhost:9092", String::as_str))?,
         client_id: properties
@@ -355,7 +357,7 @@ pub(crate) fn client_options(properties: &Properties, timeout: Duration) -> Outc
             .map_or("ottla-cli", String::as_str)
             .to_owned(),
         timeout,
-        access: access::access(properties)?,
+        access: access::access(&with_credentials)?,
         log_notice,
     })
 }

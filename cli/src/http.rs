@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use ottla_client::provider::bearer_token;
 use ottla_security::sasl::Login;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
@@ -58,8 +59,9 @@ impl HttpClient {
         Ok(HttpClient {
             agent,
             own_login: address.user_info.as_ref().map(|pair| basic(pair.expose())),
-            // Delegation tokens and the tokens of MSK are not accepted over HTTP.
-            login: access::login(properties)?.filter(|it| !it.by_token && it.signer.is_none()),
+            // Delegation tokens, the tokens of MSK and Kerberos are not accepted over HTTP.
+            login: access::login(properties)?
+                .filter(|it| !it.by_token && it.signer.is_none() && it.kerberos.is_none()),
             wants_login: Cell::new(address.origin == Origin::Guessed || address.is_loopback()),
             address,
         })
@@ -138,10 +140,12 @@ impl HttpClient {
         Ok(match (&self.own_login, &self.login) {
             _ if !self.address.may_receive_passwords() => None,
             (Some(own), _) => Some(own.clone()),
-            (None, Some(login)) if self.wants_login.get() => Some(match &login.source {
-                Some(source) => bearer(ottla_client::provider::token(source, login)?.expose()),
-                None => basic(&[login.user.as_bytes(), b":", login.secret.expose()].concat()),
-            }),
+            (None, Some(login)) if self.wants_login.get() => {
+                Some(match bearer_token(login).map_err(std::io::Error::other)? {
+                    Some(token) => bearer(token.expose()),
+                    None => basic(&[login.user.as_bytes(), b":", login.secret.expose()].concat()),
+                })
+            }
             _ => None,
         })
     }

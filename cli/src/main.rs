@@ -133,6 +133,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    access::java_options::apply_krb5_conf();
     if let Some(outcome) = scripts::run(std::env::args_os().collect()) {
         return end(outcome, OutputFormat::Table);
     }

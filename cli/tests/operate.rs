@@ -267,8 +267,8 @@ fn stand_ins_refuse_by_name_and_replace_nothing() {
     for (call, cause) in [
         ("topics --list --topic-id x", "--topic-id is not supported"),
         (
-            "configs --describe --entity-type users",
-            "users is not supported",
+            "configs --describe --entity-type client-metrics",
+            "client-metrics is not supported",
         ),
         (
             "console-consumer --topic a --property print.epoch=true",

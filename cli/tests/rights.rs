@@ -25,7 +25,9 @@ macro_rules! request {
 
 mod hidden;
 mod like_kafka;
+mod marked;
 mod own;
+mod revoked;
 
 use ottla_testkit::wait::until;
 use std::process::{Command, Stdio};

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_protocol::messages::{ProduceRequest, ProduceResponse, Request, Response};
-use ottla_security::Identity;
 use ottla_security::sasl::Login;
+use ottla_security::{Identity, Secret};
 
 use crate::stream::Stream;
 use crate::{ClientError, Connection, Software};
@@ -26,6 +26,9 @@ pub enum CallError {
     /// Authentication failed. Retrying would not help.
     #[error("{0}")]
     Login(String),
+    /// The identity provider or the KDC is unavailable, so a later login may succeed.
+    #[error("{0}")]
+    NoCredentials(String),
     /// The connection was lost, or a response timed out.
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -52,6 +55,10 @@ pub struct Access {
     /// Whether the client is a service inside a broker, which quotas do not limit. The broker
     /// accepts this claim only from a client with a broker's rights.
     pub is_service: bool,
+    /// Proves that the client is a broker of the cluster; see [`crate::proxy`].
+    pub broker_proof: Option<Secret>,
+    /// The address at which a broker reaches itself, and which Kerberos knows by no name.
+    pub own_address: Option<String>,
 }
 
 /// A blocking connection to one broker, with optional TLS and SASL authentication.
@@ -62,6 +69,8 @@ pub struct Client {
     /// When to re-authenticate, and with which credentials, if the broker limits the session
     /// lifetime.
     session: Option<(Instant, Login)>,
+    /// The broker's host for a login, or `None` if a broker is connected to itself.
+    host: Option<String>,
     /// Whether a call goes on waiting after a signal. Otherwise it fails, which lets Ctrl-C end a
     /// long wait.
     pub(crate) outlasts_signals: bool,
@@ -104,11 +113,12 @@ impl Client {
         };
         let mut client = Client::on(stream, client_id);
         if let Some(login) = &access.login {
+            if access.own_address.as_deref() != Some(address) {
+                client.host = Some(ottla_net::split(address)?.0.to_owned());
+            }
             client.log_in(login)?;
         }
-        if let Some(user) = &access.speaks_for {
-            crate::proxy::speak_for(&mut client, user)?;
-        }
+        crate::proxy::introduce(&mut client, access)?;
         Ok(client)
     }
 
@@ -118,18 +128,21 @@ impl Client {
             connection: Connection::new(client_id),
             read_buffer: vec![0; READ_BUFFER_BYTES],
             session: None,
+            host: None,
             outlasts_signals: false,
         }
     }
 
     fn log_in(&mut self, login: &Login) -> Result<(), CallError> {
         let began = ottla_platform::now();
-        let lifetime = crate::login::log_in(self, login)?;
+        let host = self.host.clone();
+        let lifetime = crate::login::log_in(self, login, host.as_deref())?;
         self.session = lifetime.map(|lifetime| (began + lifetime * 4 / 5, login.clone()));
         Ok(())
     }
 
-    fn keep_session(&mut self) -> Result<(), CallError> {
+    /// Renews the login if that is due. After an error the connection must not be used.
+    pub(crate) fn keep_session(&mut self) -> Result<(), CallError> {
         let due = self
             .session
             .take_if(|(due, _)| *due <= ottla_platform::now());

@@ -21,6 +21,8 @@ use ottla_protocol::messages::metadata_request::MetadataRequestTopic;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_protocol::messages::{self as api, Request, Response, StrBytes};
 use ottla_protocol::private_tags::STALE_METADATA_TAG;
+use ottla_security::credential::ScramMechanism;
+use ottla_security::sasl::Mechanism;
 
 pub use crate::blocking::Access;
 pub use connection::{Connection, SERVICE_SOFTWARE};
@@ -82,7 +84,8 @@ impl Cluster {
 
     /// Connects a client that runs inside broker `node_id`. That broker is reached at the bootstrap
     /// address, because behind a port mapping it cannot reach its own advertised address.
-    pub fn connect_inside(node_id: i32, options: ClientOptions) -> Outcome<Self> {
+    pub fn connect_inside(node_id: i32, mut options: ClientOptions) -> Outcome<Self> {
+        options.access.own_address = options.bootstrap.first().cloned();
         let mut cluster = Self::connect(options)?;
         cluster.local_broker = Some(node_id);
         Ok(cluster)
@@ -131,6 +134,14 @@ impl Cluster {
     pub(crate) fn close_connections(&mut self) {
         self.seed = None;
         self.connections.clear();
+    }
+
+    /// Returns the mechanism of this client's login, if that is SCRAM.
+    pub fn scram_mechanism(&self) -> Option<ScramMechanism> {
+        match self.options.access.login.as_ref()?.mechanism {
+            Mechanism::Scram(mechanism) => Some(mechanism),
+            _ => None,
+        }
     }
 
     /// Returns the timeout for each step.
@@ -272,7 +283,7 @@ impl Cluster {
     pub(crate) fn open_connection(&self, node_id: i32) -> Outcome<Connection> {
         let address = self.reachable_at(node_id)?;
         Connection::open(address, &self.options).map_err(|fault| {
-            if fault.kind == ErrorKind::AccessDenied {
+            if fault.kind == ErrorKind::AccessDenied || fault.reason == Reason::LoginFailed {
                 return fault;
             }
             fault.hint(format!(

@@ -34,6 +34,7 @@ pub mod share;
 pub mod state;
 pub mod stream;
 mod time;
+pub mod tokens;
 pub mod topics;
 pub mod users;
 pub mod value_codec;

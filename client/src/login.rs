@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest, StrBytes};
-use ottla_security::sasl::{Attempt, Login};
+use ottla_security::sasl::{Attempt, ClientAuthError, Login};
 
 use crate::blocking::{CallError, Client};
 use crate::provider;
@@ -13,24 +13,28 @@ use crate::provider;
 /// it is not negotiated.
 const VERSION: i16 = 1;
 
-/// Authenticates the connection. Returns the session lifetime, if the broker limits it.
-pub(crate) fn log_in(client: &mut Client, login: &Login) -> Result<Option<Duration>, CallError> {
+/// Authenticates the connection. Returns the session lifetime, if the broker limits it. `host` is
+/// the broker's, or `None` if a broker connects to itself.
+pub(crate) fn log_in(
+    client: &mut Client,
+    login: &Login,
+    host: Option<&str>,
+) -> Result<Option<Duration>, CallError> {
     let mut login = login.clone();
-    if let Some(source) = &login.source {
-        login.secret = provider::token(source, &login).map_err(|error| {
-            CallError::Login(format!("cannot get a token from {}: {error}", source.place))
-        })?;
+    if let Some(token) = provider::bearer_token(&login)? {
+        login.secret = token;
     }
-    if let Some(signer) = &login.signer {
-        login.secret = signer.token().map_err(CallError::Login)?;
-    }
+    let unproven = |error: ClientAuthError| match error.is_transient {
+        true => CallError::NoCredentials(error.to_string()),
+        false => CallError::Login(error.to_string()),
+    };
+    let (mut attempt, mut message) = Attempt::begin(&login, host).map_err(unproven)?;
     handshake(client, login.mechanism.name())?;
-    let unproven = |error| CallError::Login(format!("{error}"));
-    let (mut attempt, mut message) = Attempt::begin(&login).map_err(unproven)?;
     loop {
         let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
         let answer = client.call(VERSION, &request)?;
         if answer.error_code != 0 {
+            login.note_refusal();
             let why = answer
                 .error_message
                 .as_deref()

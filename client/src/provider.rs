@@ -9,12 +9,17 @@ use std::time::{Duration, Instant};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use ottla_security::Secret;
-use ottla_security::sasl::{Login, Place, TokenSource};
+use ottla_security::sasl::{KeptToken, Login, Place, TokenSource};
 use ottla_security::tls;
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
+use crate::blocking::CallError;
+use crate::retry::Backoff;
+
 /// The request timeout. A broker waits twice as long for a login.
 const TIME_MAX: Duration = Duration::from_secs(5);
+/// How long a request for a token is repeated while the provider is unavailable.
+const RETRY_MAX: Duration = Duration::from_secs(2);
 const BYTES_MAX: u64 = 1 << 20;
 const KEPT_SECONDS_MAX: u64 = 3600;
 
@@ -44,9 +49,27 @@ pub fn read(place: &Place) -> io::Result<Vec<u8>> {
     }
 }
 
+/// Returns the token for an OAUTHBEARER login, or `None` if `login` has its secret already.
+pub fn bearer_token(login: &Login) -> Result<Option<Secret>, CallError> {
+    if let Some(signer) = &login.signer {
+        return signer.token().map(Some).map_err(CallError::NoCredentials);
+    }
+    let Some(source) = &login.source else {
+        let claims = login.unsigned.as_ref();
+        return Ok(claims.map(|claims| claims.token(ottla_platform::wall_ms())));
+    };
+    token(source, login).map(Some).map_err(|error| {
+        let why = format!("cannot get a token from {}: {error}", source.place);
+        match source.place {
+            Place::Url(_) if is_transient(&error) => CallError::NoCredentials(why),
+            _ => CallError::Login(why),
+        }
+    })
+}
+
 /// Returns the current content of the token file, or fetches a token with the client credentials in
 /// `login`.
-pub fn token(source: &TokenSource, login: &Login) -> io::Result<Secret> {
+fn token(source: &TokenSource, login: &Login) -> io::Result<Secret> {
     let Place::Url(url) = &source.place else {
         // A token is printable ASCII, so this removes line endings, a byte-order mark and the zero
         // bytes of UTF-16.
@@ -56,9 +79,38 @@ pub fn token(source: &TokenSource, login: &Login) -> io::Result<Secret> {
     };
     let kept = || source.kept.lock().unwrap_or_else(PoisonError::into_inner);
     let now = Instant::now();
-    if let Some((token, _)) = kept().as_ref().filter(|(_, until)| now < *until) {
-        return Ok(token.clone());
+    let old = kept().clone().filter(|old| now < old.usable_until);
+    let mut backoff = Backoff::within(RETRY_MAX);
+    loop {
+        let requested = match &old {
+            Some(old) if now < old.renew_at => return Ok(old.token.clone()),
+            _ => request_token(url, source, login),
+        };
+        let new = match (requested, &old) {
+            (Ok(new), _) => new,
+            (Err(_), Some(old)) => KeptToken {
+                renew_at: Instant::now() + RETRY_MAX,
+                ..old.clone()
+            },
+            (Err(error), None) if is_transient(&error) && backoff.wait() => continue,
+            (Err(error), None) => return Err(error),
+        };
+        return Ok(kept().insert(new).token.clone());
     }
+}
+
+/// Whether the provider could not be reached or was overloaded, and has not refused the request.
+fn is_transient(error: &io::Error) -> bool {
+    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(ureq::Error::StatusCode(status)) => matches!(status, 408 | 429 | 500..),
+        Some(ureq::Error::BadUri(_) | ureq::Error::Http(_)) => false,
+        Some(_) => true,
+        None => error.kind() != io::ErrorKind::Other,
+    }
+}
+
+fn request_token(url: &str, source: &TokenSource, login: &Login) -> io::Result<KeptToken> {
+    let now = Instant::now();
     let pair = [login.user.as_bytes(), b":", login.secret.expose()].concat();
     let basic = format!("Basic {}", BASE64_STANDARD.encode(pair));
     let scope = source.scope.as_deref().map(|scope| ("scope", scope));
@@ -75,9 +127,13 @@ pub fn token(source: &TokenSource, login: &Login) -> io::Result<Secret> {
     let token = answer["access_token"].as_str().map(Secret::new);
     let token = token
         .ok_or_else(|| io::Error::other("the identity provider's response has no access_token"))?;
-    let seconds = (answer["expires_in"].as_u64().unwrap_or(0) / 2).min(KEPT_SECONDS_MAX);
-    *kept() = Some((token.clone(), now + Duration::from_secs(seconds)));
-    Ok(token)
+    let seconds = answer["expires_in"].as_u64().unwrap_or(0);
+    let lifetime = Duration::from_secs(seconds.min(2 * KEPT_SECONDS_MAX));
+    Ok(KeptToken {
+        token,
+        renew_at: now + lifetime / 2,
+        usable_until: now + lifetime * 9 / 10,
+    })
 }
 
 fn body(answer: Result<ureq::http::Response<ureq::Body>, ureq::Error>) -> io::Result<Vec<u8>> {

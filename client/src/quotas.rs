@@ -52,16 +52,28 @@ pub fn all(cluster: &mut Cluster) -> Outcome<Vec<Quota>> {
 }
 
 pub fn alter(cluster: &mut Cluster, entity: &Entity, quotas: &[Quota], remove: bool) -> Outcome {
+    let values = quotas
+        .iter()
+        .map(|one| (one.key.as_str(), (!remove).then_some(one.value)));
+    change(cluster, entity, values)
+}
+
+/// Sets quotas of an entity, and removes those without a value, in one request.
+pub fn change<'a>(
+    cluster: &mut Cluster,
+    entity: &Entity,
+    values: impl IntoIterator<Item = (&'a str, Option<f64>)>,
+) -> Outcome {
     let parts = entity.pairs().map(|(entity_type, name)| {
         EntityData::default()
             .with_entity_type(str_bytes(entity_type))
             .with_entity_name(name.map(str_bytes))
     });
-    let ops = quotas.iter().map(|one| {
+    let ops = values.into_iter().map(|(key, value)| {
         OpData::default()
-            .with_key(str_bytes(&one.key))
-            .with_value(one.value)
-            .with_remove(remove)
+            .with_key(str_bytes(key))
+            .with_value(value.unwrap_or_default())
+            .with_remove(value.is_none())
     });
     let entry = EntryData::default()
         .with_entity(parts.collect())

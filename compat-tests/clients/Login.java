@@ -54,6 +54,14 @@ public class Login {
         }
         String line = "%sLoginModule required username=\"%s\" password=\"%s\" %s;";
         settings.put("sasl.jaas.config", line.formatted(PACKAGE + module, user, secret, more));
+        if (mechanism.equals("GSSAPI")) {
+            line = "com.sun.security.auth.module.Krb5LoginModule required"
+                + " useKeyTab=true principal=\"%s\" keyTab=\"%s\";";
+            settings.put("sasl.jaas.config", line.formatted(user, secret));
+            settings.put("sasl.kerberos.service.name", "kafka");
+            settings.put("sasl.kerberos.min.time.before.relogin", "1000");
+            settings.put("sasl.kerberos.ticket.renew.window.factor", "0.5");
+        }
         return Admin.create(settings);
     }
 

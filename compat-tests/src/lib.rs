@@ -16,6 +16,7 @@ pub mod harness;
 pub mod hosts;
 pub mod issuer;
 pub mod jvm;
+pub mod kdc;
 pub mod matrix;
 pub mod numbers;
 pub mod power;

@@ -42,16 +42,22 @@ fn secured(settings: Settings, keys: &str) -> Settings {
 
 /// Starts an HTTP server that gives every request this response, and returns its URL.
 fn serve(status: &str, body: &str) -> Result<String> {
+    let response = (status.to_owned(), body.to_owned());
+    serve_with(move || response.clone())
+}
+
+/// Like [`serve`], with a function that gives each request its status and body.
+fn serve_with(respond: impl Fn() -> (String, String) + Send + 'static) -> Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let url = format!("http://{}/", listener.local_addr()?);
-    let answer = format!(
-        "HTTP/1.1 {status}\r\nContent-Length: {}\r\n\r\n{body}",
-        body.len()
-    );
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             for line in BufReader::new(&stream).lines().map_while(Result::ok) {
                 if line.is_empty() {
+                    let (status, body) = respond();
+                    let length = body.len();
+                    let answer =
+                        format!("HTTP/1.1 {status}\r\nContent-Length: {length}\r\n\r\n{body}");
                     let _ = (&stream).write_all(answer.as_bytes());
                 }
             }
@@ -335,6 +341,78 @@ fn a_token_needs_a_current_key_and_the_right_claims() -> Result<()> {
     Ok(())
 }
 
+/// Starts a broker that accepts unsigned tokens, with sessions of one second.
+fn with_unsigned_tokens() -> Result<Broker> {
+    let jaas = "OAuthBearerLoginModule required unsecuredLoginStringClaim_sub=broker;";
+    Broker::start_ours(|settings| {
+        settings
+            .with("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT")
+            .with("sasl.enabled.mechanisms", "OAUTHBEARER")
+            .with("listener.name.plaintext.oauthbearer.sasl.jaas.config", jaas)
+            .with("connections.max.reauth.ms", 1000)
+            .with("ottla.sasl.allow.unsigned.tokens", true)
+    })
+}
+
+const UNSIGNED: &str = "sasl.mechanism=OAUTHBEARER\n\
+    sasl.jaas.config=OAuthBearerLoginModule required unsecuredLoginStringClaim_sub=app;";
+
+#[test]
+fn the_log_and_health_warn_of_unsigned_tokens() -> Result<()> {
+    let broker = with_unsigned_tokens()?;
+    let health = ottla(broker.bootstrap(), UNSIGNED, "cluster health", "")?.all();
+    for text in [health, broker.settings().log_text()] {
+        ensure!(text.contains("anybody can log in as any user"), "{text}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_command_outlasts_a_failing_provider_and_a_refused_renewal() -> Result<()> {
+    use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    static REQUESTS: AtomicUsize = AtomicUsize::new(0);
+    const OUTAGE: std::ops::Range<usize> = 1..15;
+    let broker = with_unsigned_tokens()?;
+    // After the outage each token has another user, so the broker refuses every renewal.
+    let url = serve_with(|| {
+        let number = REQUESTS.fetch_add(1, Ordering::SeqCst);
+        let part = |json: serde_json::Value| BASE64_URL_SAFE_NO_PAD.encode(json.to_string());
+        let claims = part(json!({"sub": format!("session-{number}"), "exp": 1e10}));
+        let token = format!("{}.{claims}.", part(json!({"alg": "none"})));
+        let status = if OUTAGE.contains(&number) {
+            "503 Unavailable"
+        } else {
+            "200 OK"
+        };
+        (
+            status.to_owned(),
+            json!({"access_token": token}).to_string(),
+        )
+    })?;
+    let login = format!(
+        "sasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url={url}\n\
+         sasl.jaas.config=OAuthBearerLoginModule required clientId=a clientSecret=b;"
+    );
+    let bootstrap = broker.bootstrap();
+    succeeded(ottla(bootstrap, UNSIGNED, "topic create orders -p 1", "")?)?;
+    std::thread::scope(|scope| {
+        let reader = scope.spawn(|| ottla(bootstrap, &login, "consume orders -n 1", ""));
+        ottla_testkit::wait::until(|| {
+            reader.is_finished() || REQUESTS.load(Ordering::SeqCst) > OUTAGE.end + 6
+        });
+        succeeded(ottla(bootstrap, UNSIGNED, "produce orders", "paid\n")?)?;
+        ensure!(succeeded(reader.join().unwrap()?)?.contains("paid"));
+        ensure!(
+            broker
+                .settings()
+                .log_text()
+                .contains("must not change the connection's user")
+        );
+        Ok(())
+    })
+}
+
 #[test]
 fn brokers_replicate_over_scram_before_any_user_is_stored() -> Result<()> {
     let folder = tempfile::tempdir()?;
@@ -380,8 +458,8 @@ fn what_cannot_be_honoured_refuses_the_start_and_shows_no_secret() -> Result<()>
         (handler, "com.example.Ldap", "cannot load the Java class"),
         (
             "sasl.enabled.mechanisms",
-            "PLAIN,GSSAPI",
-            "'GSSAPI' is not a supported mechanism",
+            "PLAIN,DIGEST-MD5",
+            "'DIGEST-MD5' is not a supported mechanism",
         ),
         (
             JAAS,
@@ -408,7 +486,8 @@ fn what_cannot_be_honoured_refuses_the_start_and_shows_no_secret() -> Result<()>
             "",
             "allow.unverified.audience",
         ),
-        (JWKS, "", "needs an https:"),
+        (JWKS, "", "anybody can write an unsigned token"),
+        (JWKS, "ftp://keys", "needs an https:"),
         (JWKS, "file:/dev/null", "could not read signing keys from"),
     ] {
         let folder = tempfile::tempdir()?;

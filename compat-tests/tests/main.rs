@@ -24,6 +24,7 @@ mod http;
 mod http_queues;
 mod hung_disk;
 mod identity;
+mod kerberos;
 mod kill;
 mod kill_groups;
 mod known_clients;

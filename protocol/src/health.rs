@@ -86,6 +86,15 @@ kinds! {
         "A listener was changed at run time, but the broker uses the setting in its file"
         "change the file and restart the broker, and remove the named key from its dynamic \
          configuration";
+    LOGIN_SETTINGS_IGNORED "login_settings_ignored" Degraded
+        "A dynamic setting would change who logs in, but the broker uses its file"
+        | "{count} dynamic settings would change who logs in, but the broker uses its file"
+        "put the named setting into the file and restart the broker, or delete it from the dynamic \
+         configuration";
+    UNSIGNED_TOKENS "unsigned_tokens" Remark
+        "A listener accepts unsigned tokens, so anybody can log in as any user"
+        | "{count} listeners accept unsigned tokens, so anybody can log in as any user"
+        "outside tests, remove ottla.sasl.allow.unsigned.tokens, and name an identity provider";
     LISTENERS_CLOSED "listeners_closed" Remark
         "A further controller listener is closed"
         | "{count} further controller listeners are closed"

@@ -75,6 +75,9 @@ private_tags! {
     /// In a partition of the response to that request: the log start offset as an int64, and the
     /// leader epoch of the record before it as an int32.
     EPOCH_BEFORE_START_TAG: i32 = 10_005 in ListOffsets, level 2;
+    /// In the request: the incarnation id of the broker that has opened the connection. A receiver
+    /// that does not know the tag needs no such proof.
+    BROKER_PROOF_TAG: i32 = 10_006 in ListOffsets, level 0;
 
     /// In a transaction marker: the marker's producer epoch belongs to the next transaction.
     OWN_EPOCH_TAG: i32 = 10_000 in WriteTxnMarkers, level 0;
@@ -86,6 +89,9 @@ private_tags! {
     /// The stored keys of a SCRAM credential, which a backup reads and a restore writes.
     KEYS_TAG: i32 = 10_000 in DescribeUserScramCredentials | AlterUserScramCredentials, level 0;
 
+    /// Empty in the request: the sender acts for the token's owner, which needs ALTER on the
+    /// cluster. A receiver that does not know the tag refuses such a sender.
+    AS_OWNER_TAG: i32 = 10_000 in ExpireDelegationToken, level 0;
     /// Empty in the response: the broker's metadata is stale, and the controller's is current.
     STALE_METADATA_TAG: i32 = 10_000 in Metadata, level 0;
 

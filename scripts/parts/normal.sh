@@ -27,12 +27,13 @@ install_packages() {
                 python sqlite3 strace systemd xz
             ;;
         clients)
-            scripts/setup curl java jq kcat kill make node openssl prometheus protoc python xz
+            scripts/setup curl faketime java jq kcat kerberos kill make node openssl prometheus \
+                protoc python xz
             ;;
         copies) scripts/setup curl java kill make openssl python xz ;;
         system) scripts/setup curl faketime ip jq kcat kill make mkfs.ext4 strace xz ;;
         bench) scripts/setup curl java kill make strace valgrind ;;
-        conformance) scripts/setup ip java make python ;;
+        conformance) scripts/setup ip java kerberos make python ;;
         helm) scripts/setup make openssl python ;;
         inventory) scripts/setup make python ;;
     esac
@@ -102,7 +103,7 @@ filter_of() {
         clients)
             echo 'binary_id(/^ottla-compat-tests::(clients|groups)$/)
             | binary_id(ottla-compat-tests::it) & (
-                test(/^(adopt|command_line|known_clients|login|monitoring|pipelines)::/)
+                test(/^(adopt|command_line|kerberos|known_clients|login|monitoring|pipelines)::/)
               | test(/^(recompression|replica_traffic|serializers|share|streams_groups|tls)::/)
               | test(/^(transactions|\w+_tools?)::/))'
             ;;

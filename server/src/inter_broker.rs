@@ -43,7 +43,8 @@ impl Connector {
 
     /// The TLS configuration and the login for a new connection.
     pub fn access(&self) -> Access {
-        self.certificates.inter_broker_access(&self.config)
+        self.certificates
+            .inter_broker_access(&self.config, &self.metadata.image())
     }
 
     pub(crate) fn connect(&self, to: BrokerId, client_id: &str) -> Result<Client, CallError> {

@@ -97,6 +97,8 @@ pub enum StartError {
         listener: ListenerName,
         error: TlsError,
     },
+    #[error("listener {listener}: {why}")]
+    Kerberos { listener: ListenerName, why: String },
     #[error("cannot write to ottla.audit.file {path}: {1}", path = .0.display())]
     AuditFile(PathBuf, io::Error),
     #[error(
@@ -197,6 +199,8 @@ impl Starting {
         }
         let certificates = Certificates::load(&config)
             .map_err(|(listener, error)| StartError::Tls { listener, error })?;
+        let kerberos = config.sasl.check_kerberos();
+        kerberos.map_err(|(listener, why)| StartError::Kerberos { listener, why })?;
         descriptors::raise_limit();
         let bound = config.listeners.iter();
         let bound = bound.map(|listener| net::bind(listener, &config));

@@ -23,6 +23,7 @@ use crate::broker::Broker;
 use crate::cluster::controller_handle::{ControllerHandle, Done};
 use crate::observe::changes;
 use crate::security::certificates::Certificates;
+use crate::security::login::revocations::Revocations;
 use crate::services::links::Runner;
 
 /// The maximum number of steps that may be queued during startup.
@@ -159,6 +160,9 @@ impl Publisher {
                     {
                         links.look_again();
                     }
+                    if !Arc::ptr_eq(&last.credentials, &image.credentials) {
+                        targets.revocations.update(&image.credentials);
+                    }
                     if !Arc::ptr_eq(&last.acls, &image.acls) {
                         // After an ACL change, the regex subscriptions of groups may match
                         // different topics.
@@ -194,6 +198,7 @@ struct Targets {
     listener: Arc<dyn PartitionListener>,
     links: Option<Arc<dyn Runner>>,
     certificates: Arc<Certificates>,
+    revocations: Arc<Revocations>,
     controller: Arc<dyn ControllerHandle>,
 }
 
@@ -205,6 +210,7 @@ impl Targets {
             listener: broker.partition_listener(),
             links: broker.links.clone(),
             certificates: Arc::clone(&broker.certificates),
+            revocations: Arc::clone(&broker.logins.revocations),
             controller: Arc::clone(&broker.controller),
         }
     }

@@ -12,6 +12,7 @@ use ottla_protocol::messages::{
     ApiVersionsRequest, Request, SaslAuthenticateRequest, SaslAuthenticateResponse,
     SaslHandshakeRequest, SaslHandshakeResponse, StrBytes, decode_request,
 };
+use ottla_replica::clock::Clock;
 use ottla_replica::purgatory::Waiter;
 use ottla_security::sasl::{Exchange, Mechanism, Offer, Refusal, User, Why};
 use ottla_security::{Identity, Principal};
@@ -20,16 +21,19 @@ use super::input::Input;
 use crate::api::{self, Api, Caller};
 use crate::request::protocol_mismatch::ProtocolMismatch;
 use crate::request::reply::{Answer, CloseReason, Reply};
-use crate::security::login;
+use crate::security::login::revocations::CredentialWatch;
+use crate::security::login::{self, Admitted};
 
 /// The time allowed from accepting the connection to the first successful authentication.
 const LOGIN_MAX: Duration = Duration::from_secs(10);
 /// The maximum number of frames accepted without a valid session. SCRAM after two ApiVersions
 /// attempts needs five.
 const FRAMES_MAX: u8 = 10;
-/// The longest session lifetime reported. Clients convert it to nanoseconds or store it in 32-bit
-/// timers.
-const SESSION_MS_MAX: u64 = i32::MAX as u64;
+/// How long a connection stays open after its credential has been deleted. It starts no request in
+/// this time, but gets its responses, also the one to a request that deleted the credential.
+const REVOKED_GRACE: Duration = Duration::from_secs(1);
+/// The first byte of a Kerberos token. No Kafka request begins with it.
+const KERBEROS_TOKEN_START: u8 = 0x60;
 
 /// The authenticator's reply to a frame, or `Err` with the frame if it should go to its normal
 /// handler.
@@ -39,6 +43,10 @@ struct Session {
     principal: Principal,
     mechanism: Mechanism,
     until: Option<Instant>,
+    /// The watch of the stored credential, and its value as last seen.
+    watch: Option<(Arc<CredentialWatch>, i64)>,
+    /// When the connection is closed, because the credential has been deleted or will expire.
+    closes_at: Option<Instant>,
 }
 
 pub(super) struct SaslAuthenticator {
@@ -76,6 +84,35 @@ impl SaslAuthenticator {
             .then(|| self.opened + LOGIN_MAX)
     }
 
+    /// Whether the next frame is a SASL message without a header, which may be empty.
+    pub(super) fn is_bare(&self) -> bool {
+        self.is_bare
+    }
+
+    /// Returns when the connection must be closed because its credential is no longer valid.
+    pub(super) fn revocation_deadline(&self) -> Option<Instant> {
+        self.session.as_ref()?.closes_at
+    }
+
+    /// Shortens the session if its stored credential has been deleted, or now expires earlier.
+    pub(super) fn check_credential(&mut self, clock: &dyn Clock, now: Instant) {
+        let Some(session) = &mut self.session else {
+            return;
+        };
+        let Some((watch, seen_ms)) = &mut session.watch else {
+            return;
+        };
+        let until_ms = watch.valid_until_ms();
+        if std::mem::replace(seen_ms, until_ms) != until_ms {
+            let remaining_ms = until_ms
+                .saturating_sub(clock.wall_ms())
+                .clamp(0, i32::MAX.into());
+            let end = now + Duration::from_millis(remaining_ms.unsigned_abs());
+            session.until = Some(session.until.map_or(end, |until| until.min(end)));
+            session.closes_at = Some(end + REVOKED_GRACE);
+        }
+    }
+
     /// The reason for closing the connection once the pending responses are sent. If it is set, no
     /// more frames may be processed.
     pub(super) fn auth_close_reason(&self) -> Option<CloseReason> {
@@ -103,6 +140,15 @@ impl SaslAuthenticator {
     }
 
     fn take(&mut self, caller: &Caller<'_>, frame: BytesMut) -> Taken {
+        // Kafka before 4.0 lets a client begin with a Kerberos token, and Sarama has long done so.
+        if self.frames == 0
+            && self.is_unauthenticated()
+            && frame.first() == Some(&KERBEROS_TOKEN_START)
+            && !self.is_bare
+        {
+            self.exchange = self.offer.begin(Mechanism::Gssapi.name());
+            self.is_bare = self.exchange.is_some();
+        }
         if self.is_bare {
             return Ok((None, self.bare(caller, &frame)));
         }
@@ -170,7 +216,15 @@ impl SaslAuthenticator {
     }
 
     fn bare(&mut self, caller: &Caller<'_>, message: &[u8]) -> Reply<Answer> {
+        let is_kerberos = self
+            .exchange
+            .as_ref()
+            .is_some_and(|it| it.mechanism == Mechanism::Gssapi);
         let response = self.step(caller, message);
+        // In this format, the last message of Kerberos has no response.
+        if is_kerberos && !self.is_unauthenticated() {
+            return Reply::NoReply;
+        }
         let answer = match (
             response.error_code,
             u32::try_from(response.auth_bytes.len()),
@@ -233,27 +287,25 @@ impl SaslAuthenticator {
         mechanism: Mechanism,
         user: User,
     ) -> Result<i64, Refusal> {
-        let User {
-            principal,
-            by_token,
-            until_ms,
-        } = user;
-        let differs = |old: &Session| old.principal != principal || old.mechanism != mechanism;
+        let differs = |old: &Session| old.principal != user.principal || old.mechanism != mechanism;
         if self.session.as_ref().is_some_and(differs) {
             return Err(Refusal {
-                claimed: principal,
-                why: Why::Changed,
+                claimed: user.principal,
+                ..Why::Changed.into()
             });
         }
-        let now_ms = caller.broker.clock.wall_ms();
-        let of_token = until_ms.map(|end| end.saturating_sub(now_ms).max(1).unsigned_abs());
-        let offered = self
-            .offer
-            .mechanisms
-            .iter()
-            .filter(|(one, _)| *one == mechanism);
-        let lifetime_ms = offered.filter_map(|(_, ms)| *ms).chain(of_token).min();
-        let lifetime_ms = lifetime_ms.map(|ms| ms.min(SESSION_MS_MAX));
+        let by_token = user.by_token;
+        let Admitted {
+            principal,
+            lifetime_ms,
+            watch,
+        } = Admitted::new(caller.broker, user, self.offer.session_ms(mechanism));
+        let old = self.session.as_ref().and_then(|old| old.watch.as_ref());
+        if let Some(watch) = &watch
+            && !old.is_some_and(|(old, _)| Arc::ptr_eq(old, watch))
+        {
+            watch.wake_on_change(caller.signal);
+        }
         let identity = Identity {
             by_token,
             ..Identity::new(principal.clone(), caller.client.peer.ip())
@@ -265,6 +317,8 @@ impl SaslAuthenticator {
             principal,
             mechanism,
             until,
+            watch: watch.map(|watch| (watch, i64::MAX)),
+            closes_at: None,
         });
         self.is_bare = false;
         self.frames = 0;
@@ -276,14 +330,15 @@ fn refuse(caller: &Caller<'_>, mechanism: Mechanism, refusal: Refusal) -> SaslAu
     let broker = caller.broker;
     let peer = caller.client.peer;
     let mechanism = mechanism.name();
-    let Refusal { claimed, why } = refusal;
+    let why = refusal.why;
     broker.logins.note_refusal(&caller.client.listener, why);
     if let Some(left_out) = broker.logins.failures.admit(caller.now) {
-        tracing::warn!(%peer, user = claimed.name(), mechanism, left_out, "a login failed: {why}");
+        let user = refusal.claimed.name();
+        tracing::warn!(%peer, user, mechanism, left_out, "a login failed: {refusal}");
     }
     broker
         .audit
-        .login(&Identity::new(claimed, peer.ip()), mechanism, false);
+        .login(&Identity::new(refusal.claimed, peer.ip()), mechanism, false);
     failure(
         ErrorCode::SASL_AUTHENTICATION_FAILED,
         format!("Authentication failed: {why}"),

@@ -131,6 +131,11 @@ impl Input {
         }
     }
 
+    /// Removes the length of an empty frame, which [`Input::next_frame`] has refused.
+    pub(super) fn skip_empty_frame(&mut self) {
+        self.small.advance(FRAME_LEN_BYTES);
+    }
+
     /// Returns the next complete frame without its length prefix, if it has arrived.
     pub(super) fn next_frame(&mut self) -> Result<Option<BytesMut>, FrameError> {
         self.release_last_frame();

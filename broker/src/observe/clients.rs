@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use ottla_config::ListenerName;
-use ottla_security::{Identity, Principal};
+use ottla_security::{Identity, Principal, Secret};
 use parking_lot::Mutex;
 use serde::Serialize;
 
@@ -145,6 +145,8 @@ pub struct Client {
     /// The HTTP user on whose behalf this connection acts. Once it is set, no later login restores
     /// the broker's own rights.
     speaks_for: OnceLock<Arc<Identity>>,
+    /// What the connection has sent to prove that it is a broker's own.
+    broker_proof: OnceLock<Arc<Secret>>,
     connected_ms: i64,
     /// The first client id that the client sent.
     client_id: OnceLock<String>,
@@ -164,6 +166,23 @@ impl Client {
     pub fn identity(&self) -> Arc<Identity> {
         let user = self.speaks_for.get().cloned();
         user.unwrap_or_else(|| self.identity.load_full())
+    }
+
+    /// Returns who has logged in, even if the connection acts for another user.
+    pub(crate) fn own_identity(&self) -> Arc<Identity> {
+        self.identity.load_full()
+    }
+
+    pub(crate) fn acts_for_another(&self) -> bool {
+        self.speaks_for.get().is_some()
+    }
+
+    pub(crate) fn broker_proof(&self) -> Option<&Arc<Secret>> {
+        self.broker_proof.get()
+    }
+
+    pub(crate) fn note_broker_proof(&self, proof: Secret) {
+        self.broker_proof.get_or_init(|| Arc::new(proof));
     }
 
     pub(crate) fn note_turned_away(&self, now: Instant) {
@@ -194,6 +213,7 @@ impl Client {
     ) -> Client {
         Client {
             speaks_for: OnceLock::new(),
+            broker_proof: OnceLock::new(),
             identity: ArcSwap::from_pointee(Identity::new(Principal::anonymous(), peer.ip())),
             connection,
             peer,

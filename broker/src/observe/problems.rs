@@ -41,6 +41,9 @@ pub fn problems(broker: &Broker) -> Vec<Problem> {
     own.extend(super::holds::unserved(broker, &image));
     own.extend(voters_differ(broker, &quorum));
     own.extend(listeners_not_applied(broker, &image));
+    own.extend(login_settings_ignored(broker, &image));
+    let unsigned = broker.config.sasl.with_unsigned_tokens();
+    own.extend(health::UNSIGNED_TOKENS.of(unsigned.map(ToString::to_string)));
     own.extend(health::LISTENERS_CLOSED.of(broker.closed_listeners.lock().iter().cloned()));
     let stale = broker
         .certificates
@@ -149,6 +152,19 @@ fn listeners_not_applied(broker: &Broker, image: &MetadataImage) -> Option<Probl
             .is_some_and(|value| Some(&**value) != in_file)
     });
     health::LISTENERS_NOT_APPLIED.of(changed.map(str::to_owned))
+}
+
+/// Reports the values that an earlier release or Kafka has stored, or that came through another node.
+fn login_settings_ignored(broker: &Broker, image: &MetadataImage) -> Option<Problem> {
+    let resources = [
+        ConfigResource::Broker(broker.node_id),
+        ConfigResource::BrokerDefault,
+    ];
+    let stored = resources
+        .iter()
+        .flat_map(|one| image.configs.of(one).iter());
+    let ignored = stored.filter(|(key, value)| broker.config.ignores_login_setting(key, value));
+    health::LOGIN_SETTINGS_IGNORED.of(ignored.map(|(key, _)| key.to_string()))
 }
 
 fn starved_moves(broker: &Broker, image: &MetadataImage, now: Instant) -> Option<Problem> {

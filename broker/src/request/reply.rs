@@ -99,6 +99,8 @@ pub enum CloseReason {
     LoginFailed,
     /// The client did not re-authenticate before its session expired.
     SessionExpired,
+    /// The credential with which the client logged in has been deleted, or has expired.
+    Revoked,
 }
 
 impl CloseReason {
@@ -124,6 +126,7 @@ impl CloseReason {
             CloseReason::NoLogin => "no_login",
             CloseReason::LoginFailed => "login_failed",
             CloseReason::SessionExpired => "session_expired",
+            CloseReason::Revoked => "credential_revoked",
         }
     }
 }

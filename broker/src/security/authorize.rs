@@ -26,14 +26,15 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::Request;
 use ottla_protocol::types::TopicId;
 use ottla_replica::metadata::TopicKey;
-use ottla_security::Identity;
-use ottla_security::acl::{CLUSTER, Operation, ResourceType};
+use ottla_security::acl::{CLUSTER, Decision, Operation, ResourceType};
+use ottla_security::{Identity, Secret};
 use ottla_state::view_name;
 
 use crate::broker::Broker;
 use crate::handlers::wire::OPERATIONS_NOT_ASKED;
 use crate::request::context::RequestContext;
 use crate::request::reply::Reply;
+use crate::security::proxy;
 pub(crate) use right::Right;
 
 /// Authorizes an HTTP operation that is served without a Kafka request. The decision is recorded in
@@ -60,17 +61,25 @@ fn decide(
     broker: &Broker,
     image: &MetadataImage,
     who: &Identity,
-    Right(operation, resource_type): Right,
+    right: Right,
     name: &str,
 ) -> bool {
+    decision(broker, image, who, right, name).is_allowed()
+}
+
+fn decision<'a>(
+    broker: &Broker,
+    image: &'a MetadataImage,
+    who: &Identity,
+    Right(operation, resource_type): Right,
+    name: &str,
+) -> Decision<'a> {
     let name = match resource_type {
         ResourceType::Topic => view_name::topic_of(name).unwrap_or(name),
         _ => name,
     };
     let policy = &broker.config.rights.policy;
-    policy
-        .decide(&image.acls, who, operation, resource_type, name)
-        .is_allowed()
+    policy.decide(&image.acls, who, operation, resource_type, name)
 }
 
 /// The principal that sent a request, with the ACLs that were in effect when the request arrived.
@@ -78,6 +87,8 @@ pub(crate) struct Requester {
     broker: Arc<Broker>,
     image: Arc<MetadataImage>,
     who: Arc<Identity>,
+    /// Unset if the connection acts for another user.
+    broker_proof: Option<Arc<Secret>>,
     api: &'static str,
     version: i16,
 }
@@ -86,13 +97,45 @@ impl Requester {
     /// Returns `None` if no authorizer is configured.
     #[inline]
     pub(crate) fn of(ctx: &RequestContext<'_>) -> Option<Requester> {
-        ctx.broker.config.rights.has_authorizer.then(|| Requester {
-            broker: Arc::clone(ctx.broker),
-            image: ctx.broker.metadata.image(),
-            who: ctx.client.identity(),
+        let has_authorizer = ctx.broker.config.rights.has_authorizer;
+        has_authorizer.then(|| Requester::new(ctx))
+    }
+
+    fn new(ctx: &RequestContext<'_>) -> Requester {
+        let (broker, client) = (ctx.broker, ctx.client);
+        let image = broker.metadata.image();
+        // The right to act for another user can have ended since the connection began to.
+        let who = match client.acts_for_another() {
+            true if !proxy::may_act_as_others(broker, &image, client) => client.own_identity(),
+            _ => client.identity(),
+        };
+        Requester {
+            broker_proof: client
+                .broker_proof()
+                .filter(|_| !client.acts_for_another())
+                .cloned(),
+            broker: Arc::clone(broker),
+            image,
+            who,
             api: ctx.api,
             version: ctx.version,
-        })
+        }
+    }
+
+    /// Checks a right that reveals the records of a topic, for a request that CLUSTER_ACTION allows
+    /// too. Outside the brokers, that right counts only if it was granted, and not against a DENY.
+    fn has_or_replaces(&self, right: Right, topic: &str, as_broker: Right) -> bool {
+        let decide = |right, name| decision(&self.broker, &self.image, &self.who, right, name);
+        let (own, replacement) = (decide(right, topic), decide(as_broker, CLUSTER));
+        own.is_allowed()
+            || (replacement.is_granted() && !own.is_denied())
+            || (replacement.is_allowed() && self.is_broker())
+    }
+
+    /// Whether a broker has sent the request for itself.
+    fn is_broker(&self) -> bool {
+        let proof = self.broker_proof.as_ref();
+        proof.is_some_and(|proof| proxy::is_of_a_broker(proof, &self.image))
     }
 
     /// Checks a right without recording the decision in the audit log. Used to filter listings.

@@ -10,6 +10,7 @@ use std::time::Instant;
 use arc_swap::ArcSwap;
 use ottla_client::blocking::Access;
 use ottla_config::{Config, ListenerName};
+use ottla_controller::MetadataImage;
 use ottla_metrics::CertificateSample;
 use ottla_replica::live_config::LiveConfig;
 use ottla_security::tls::{Material, Server, Settings, TlsError, explain};
@@ -140,11 +141,12 @@ impl Certificates {
     }
 
     /// The TLS configuration and the login for the inter-broker listener of any broker.
-    pub fn inter_broker_access(&self, config: &Config) -> Access {
+    pub fn inter_broker_access(&self, config: &Config, image: &MetadataImage) -> Access {
         let listener = config.replication.listener.as_ref();
         Access {
             tls: listener.and_then(|name| self.client(name)),
             login: config.sasl.between_brokers.clone(),
+            broker_proof: super::proxy::own_proof(config, image),
             ..Access::default()
         }
     }

@@ -12,7 +12,7 @@ use ottla_link::definition::Link;
 use ottla_link::report::{Health, Progress};
 use serde_json::json;
 
-use crate::access::{access, is_of_security, msk};
+use crate::access::{access, is_of_security, java_options, msk};
 use crate::arguments::{BOOTSTRAP, CLIENT_ID, ClientArgs, addresses, properties};
 use crate::fault::Outcome;
 use crate::output::{OutputFormat, Table, log_notice, notice, put, table};
@@ -135,6 +135,7 @@ fn create(args: &CreateArgs, here: &mut Cluster, client: &ClientArgs) -> Outcome
     // The file is for the source cluster, so the commands that hints suggest must not use it.
     let mut properties = properties(file, pairs, "--source-property", &[], |_| ())?;
     properties.retain(|key, _| key == CLIENT_ID || is_of_security(key));
+    java_options::add_jaas_file(&mut properties);
     let link = Link {
         name: args.name.clone(),
         from: args.from.clone(),

@@ -48,7 +48,7 @@ enum Script {
     /// Create, list, describe and delete topics, and add partitions
     #[command(name = "kafka-topics")]
     Topics(topics::TopicsArgs),
-    /// Show and change the configuration of topics, groups and brokers
+    /// Show and change the configuration of topics, groups and brokers, quotas, and SCRAM users
     #[command(name = "kafka-configs")]
     Configs(configs::ConfigsArgs),
     /// Add, remove and list ACLs
@@ -163,7 +163,7 @@ pub(crate) fn run(mut words: Vec<OsString>) -> Option<Outcome> {
     words.splice(..=at, [name.into()]);
     let outcome = parse(&words).and_then(|script| match script {
         Script::Topics(args) => topics::run(&args),
-        Script::Configs(args) => configs::run(&args),
+        Script::Configs(args) => configs::run(&args, &words),
         Script::Acls(args) => acls::run(&args),
         Script::Producer(args) => console_producer::run(&args),
         Script::Consumer(args) => console_consumer::run(&args),

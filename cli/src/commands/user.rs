@@ -2,7 +2,10 @@
 //! flag takes a password, because other users of the machine can read command lines.
 
 use ottla_admin::users;
+use ottla_client::error::ErrorKind;
+use ottla_client::tokens;
 use ottla_client::users::credentials;
+use ottla_client::values::show_time;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
@@ -27,13 +30,18 @@ pub(crate) enum UserCommand {
     List,
     /// Create a user for SCRAM-SHA-256 and SCRAM-SHA-512, and print a random password
     Create(CreateArgs),
-    /// Delete a user; its ACLs, quotas, tokens and open connections remain
+    /// Delete a user, end its connections, and list its delegation tokens; its ACLs and quotas
+    /// remain
     Delete {
         /// Name of the user
         name: String,
         /// Do not ask for confirmation
         #[arg(short, long)]
         yes: bool,
+        /// Also expire the user's delegation tokens, which otherwise still log in; this works for
+        /// a user that is already deleted, too
+        #[arg(long)]
+        expire_tokens: bool,
     },
 }
 
@@ -56,7 +64,11 @@ pub(crate) fn run(command: &UserCommand, client: &ClientArgs) -> Outcome {
     match command {
         UserCommand::List => list(client),
         UserCommand::Create(args) => create(args, client),
-        UserCommand::Delete { name, yes } => delete(name, *yes, client),
+        UserCommand::Delete {
+            name,
+            yes,
+            expire_tokens,
+        } => delete(name, *yes, *expire_tokens, client),
     }
 }
 
@@ -119,11 +131,51 @@ fn create(args: &CreateArgs, client: &ClientArgs) -> Outcome {
     Ok(())
 }
 
-fn delete(name: &str, yes: bool, client: &ClientArgs) -> Outcome {
+fn delete(name: &str, yes: bool, expire_tokens: bool, client: &ClientArgs) -> Outcome {
     let mut cluster = client.connect()?;
-    let mechanisms = users::mechanisms_of(&mut cluster, name)?;
+    let tokens = tokens::of_user(&mut cluster, name)?;
+    if expire_tokens && tokens.is_none() {
+        return Err(
+            Fault::usage("--expire-tokens needs a login that is not a delegation token")
+                .why("a broker lists no tokens for an anonymous client, or for the holder of one"),
+        );
+    }
+    let has_work = expire_tokens && tokens.as_ref().is_some_and(|all| !all.is_empty());
+    let mechanisms = match users::mechanisms_of(&mut cluster, name) {
+        Err(error) if error.kind == ErrorKind::NotFound && has_work => Vec::new(),
+        found => found?,
+    };
     may_delete(&format!("user \"{name}\""), yes)?;
+    // The tokens go first, because a user that deletes itself can do nothing afterwards. They are
+    // listed again, because the question may have taken long.
+    let tokens = tokens::of_user(&mut cluster, name)?;
+    let mut table = Table::new(&["token", "owner", "expires", "state"]);
+    for token in tokens.iter().flatten() {
+        if expire_tokens {
+            tokens::expire(&mut cluster, token)?;
+        }
+        let state = if expire_tokens { "expired" } else { "valid" };
+        let expires = show_time(token.expiry_timestamp);
+        table.row(cells![
+            &*token.token_id,
+            &*token.principal_name,
+            expires,
+            state
+        ]);
+    }
     users::delete(&mut cluster, name, &mechanisms)?;
-    notice!("deleted user \"{name}\"");
+    if !mechanisms.is_empty() {
+        notice!("deleted user \"{name}\"");
+    }
+    match tokens {
+        None => notice!("this login cannot list delegation tokens; any of the user's stay valid"),
+        Some(all) if all.is_empty() => {}
+        Some(_) => {
+            table.print(client.output);
+            if !expire_tokens {
+                notice!("these tokens still log in; repeat the command with --expire-tokens");
+            }
+        }
+    }
     Ok(())
 }

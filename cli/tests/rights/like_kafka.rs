@@ -75,6 +75,9 @@ struct Asking<'a> {
     in_every_version: bool,
     ids: [Uuid; 2],
     responses: &'a mut Responses,
+    /// A text to look for in the responses. If it is set, no topic is deleted.
+    mark: Option<&'a str>,
+    revealing: BTreeSet<&'static str>,
 }
 
 /// The version and the resource of a request.
@@ -112,6 +115,9 @@ impl Asking<'_> {
                 let response = self.client.call(version, &request);
                 let response = response.unwrap_or_else(|error| panic!("{row:?} {case}: {error}"));
                 let response = format!("{response:?}");
+                if self.mark.is_some_and(|mark| response.contains(mark)) {
+                    self.revealing.insert(row.name);
+                }
                 let mut told =
                     Vec::from_iter(TOLD.find_iter(&response).map(|it| it.as_str().to_owned()));
                 told.sort();
@@ -199,7 +205,7 @@ fn of_topics(asking: &mut Asking<'_>) {
     asking.ask(0, 13.., |request: &mut api::MetadataRequest, it| {
         set!(request: topics[name = Some(text(&format!("{}-of-{user}", it.name)))]);
     });
-    if !["app", "denied", "delete_topi", "delete_clus"].contains(&user) {
+    if asking.mark.is_none() && !["app", "denied", "delete_topi", "delete_clus"].contains(&user) {
         ask! { asking, it;
             DeleteTopicsRequest(6..) { timeout_ms = 60_000, topics[topic_id = it.id] }
             DeleteTopicsRequest(6..) { timeout_ms = 60_000, topics[name = Some(text(it.name))] }
@@ -329,6 +335,39 @@ fn of_the_cluster(asking: &mut Asking<'_>) {
     }
 }
 
+fn ask_all(asking: &mut Asking<'_>) {
+    for ask in [
+        of_records,
+        of_topics,
+        of_groups,
+        of_share_groups,
+        of_transactions,
+        of_the_cluster,
+    ] {
+        ask(asking);
+    }
+}
+
+/// Sends every request in every version, and returns the APIs whose response contains `mark`.
+pub(super) fn apis_that_reveal(
+    server: &Server,
+    user: &str,
+    ids: [Uuid; 2],
+    mark: &str,
+) -> BTreeSet<&'static str> {
+    let mut asking = Asking {
+        client: server.user(user),
+        user,
+        in_every_version: true,
+        ids,
+        responses: &mut Responses::new(),
+        mark: Some(mark),
+        revealing: BTreeSet::new(),
+    };
+    ask_all(&mut asking);
+    asking.revealing
+}
+
 /// Starts a broker, and sends it every request as every user.
 fn responses(is_kafka: bool) -> Responses {
     let users = users();
@@ -349,17 +388,10 @@ fn responses(is_kafka: bool) -> Responses {
             in_every_version: at < 2,
             ids,
             responses: &mut responses,
+            mark: None,
+            revealing: BTreeSet::new(),
         };
-        for ask in [
-            of_records,
-            of_topics,
-            of_groups,
-            of_share_groups,
-            of_transactions,
-            of_the_cluster,
-        ] {
-            ask(&mut asking);
-        }
+        ask_all(&mut asking);
     }
     responses
 }

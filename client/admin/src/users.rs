@@ -34,20 +34,30 @@ pub fn create(
         must_be_new(cluster, name)?;
     }
     for mechanism in ScramMechanism::ALL {
-        let salt: [u8; 24] = StdRng::from_os_rng().random();
-        let salted = mechanism.salted(password, &salt, iterations);
-        let given = ScramCredentialUpsertion::default()
-            .with_name(str_bytes(name))
-            .with_mechanism(mechanism as i8)
-            .with_iterations(iterations.cast_signed())
-            .with_salt(Bytes::copy_from_slice(&salt))
-            .with_salted_password(Bytes::copy_from_slice(salted.expose()));
+        let given = upsertion(name, mechanism, password, iterations);
         alter(
             cluster,
             AlterUserScramCredentialsRequest::default().with_upsertions(vec![given]),
         )?;
     }
     Ok(())
+}
+
+/// Salts and hashes a password for one mechanism.
+pub fn upsertion(
+    name: &str,
+    mechanism: ScramMechanism,
+    password: &Secret,
+    iterations: u32,
+) -> ScramCredentialUpsertion {
+    let salt: [u8; 24] = StdRng::from_os_rng().random();
+    let salted = mechanism.salted(password, &salt, iterations);
+    ScramCredentialUpsertion::default()
+        .with_name(str_bytes(name))
+        .with_mechanism(mechanism as i8)
+        .with_iterations(iterations.cast_signed())
+        .with_salt(Bytes::copy_from_slice(&salt))
+        .with_salted_password(Bytes::copy_from_slice(salted.expose()))
 }
 
 /// Returns the codes of the mechanisms for which a user has a password. Fails if there are none.
@@ -65,10 +75,14 @@ pub fn mechanisms_of(cluster: &mut Cluster, name: &str) -> Outcome<Vec<i8>> {
 }
 
 pub fn delete(cluster: &mut Cluster, name: &str, mechanisms: &[i8]) -> Outcome {
+    // A deletion ends the connections of its credential, so this client's own comes last.
+    let own = cluster.scram_mechanism().map(|one| one as i8);
+    let mut mechanisms = mechanisms.to_vec();
+    mechanisms.sort_by_key(|one| Some(*one) == own);
     for mechanism in mechanisms {
         let gone = ScramCredentialDeletion::default()
             .with_name(str_bytes(name))
-            .with_mechanism(*mechanism);
+            .with_mechanism(mechanism);
         alter(
             cluster,
             AlterUserScramCredentialsRequest::default().with_deletions(vec![gone]),

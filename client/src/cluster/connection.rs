@@ -14,6 +14,7 @@ use ottla_security::tls;
 
 use super::{ClientOptions, str_bytes};
 use crate::error::{Error, ErrorKind, Outcome, Reason};
+use crate::retry::Backoff;
 
 const SOFTWARE: Software = Software {
     name: "ottla-cli",
@@ -27,6 +28,7 @@ pub const SERVICE_SOFTWARE: &str = "ottla-service";
 pub struct Connection {
     client: Client,
     to: Remote,
+    options: ClientOptions,
 }
 
 /// The details about the peer that error messages need.
@@ -59,7 +61,29 @@ impl Connection {
         }
         let learnt = client.learn_versions(software);
         learnt.map_err(|error| to.fault("ApiVersions", error))?;
-        Ok(Self { client, to })
+        let options = options.clone();
+        Ok(Self {
+            client,
+            to,
+            options,
+        })
+    }
+
+    /// Renews the login if that is due. If the renewal fails, logs in on a new connection, which a
+    /// broker may accept where it refuses a renewal. No request is in flight, so none is repeated.
+    fn keep_login(&mut self) -> Outcome {
+        if !self.client.is_login_due() || self.client.keep_session().is_ok() {
+            return Ok(());
+        }
+        let open = || Connection::open(&self.to.address, &self.options);
+        let is_transient = |error: &Error| {
+            error.reason == Reason::LoginFailed && error.kind == ErrorKind::Unavailable
+        };
+        let mut new = Backoff::within(self.options.timeout).retry(is_transient, open)?;
+        new.client.outlasts_signals = self.client.outlasts_signals;
+        new.set_response_timeout(self.to.timeout)?;
+        *self = new;
+        Ok(())
     }
 
     /// An ApiVersions request, whose response also lists the features.
@@ -101,6 +125,7 @@ impl Connection {
         R: Request,
         R::Response: Response,
     {
+        self.keep_login()?;
         let answer = self.client.call(version, request);
         answer.map_err(|error| self.to.fault(name_of::<R>(), error))
     }
@@ -112,12 +137,14 @@ impl Connection {
         requests: &[ProduceRequest],
     ) -> Outcome<Vec<ProduceResponse>> {
         let version = self.version_of::<ProduceRequest>(highest)?;
+        self.keep_login()?;
         let answers = self.client.produce(version, requests);
         answers.map_err(|error| self.to.fault("Produce", error))
     }
 
     /// Sends a request that gets no response (Produce with acks=0).
     pub fn send_oneway<R: Request>(&mut self, version: i16, request: &R) -> Outcome {
+        self.keep_login()?;
         let sent = self.client.send_oneway(version, request);
         sent.map_err(|error| self.to.fault(name_of::<R>(), error))
     }
@@ -135,6 +162,12 @@ impl Remote {
             CallError::Login(why) => {
                 let what = format!("cannot log in to {}", self.address);
                 return Error::new(Reason::LoginFailed, ErrorKind::AccessDenied, what).why(why);
+            }
+            CallError::NoCredentials(why) => {
+                let what = format!("cannot log in to {}", self.address);
+                return Error::new(Reason::LoginFailed, ErrorKind::Unavailable, what)
+                    .why(why)
+                    .hint("try again when the source of the credentials is available");
             }
             CallError::Io(error) => return self.lost(&error),
             CallError::Client(error) => error,

@@ -1,6 +1,7 @@
 //! Explains authorization errors to the user.
 
 use ottla_protocol::error::ErrorCode;
+use ottla_security::sasl::Mechanism;
 
 use super::{Access, ClientOptions};
 use crate::error::Error;
@@ -40,9 +41,10 @@ impl ClientOptions {
         } = &self.access;
         let (who, user) = match (speaks_for, login) {
             (Some(user), _) => (user.principal.to_string(), user.principal.name()),
-            (None, Some(login))
-                if login.by_token || login.source.is_some() || login.signer.is_some() =>
-            {
+            (None, Some(login)) if login.kerberos.is_some() => {
+                ("the Kerberos principal's user".to_owned(), "USER")
+            }
+            (None, Some(login)) if login.by_token || login.mechanism == Mechanism::OauthBearer => {
                 ("the token's user".to_owned(), "USER")
             }
             (None, Some(login)) => (format!("User:{}", login.user), login.user.as_str()),

@@ -90,7 +90,10 @@ public final class Node {
         List<String> command = new ArrayList<>(List.of(System.getenv("OTTLA_BIN")));
         command.addAll(arguments);
         var log = ProcessBuilder.Redirect.appendTo(new File(System.getProperty("conformance.log")));
-        return new ProcessBuilder(command).redirectErrorStream(true).redirectOutput(log).start();
+        var builder = new ProcessBuilder(command).redirectErrorStream(true).redirectOutput(log);
+        String krb5 = System.getProperty("java.security.krb5.conf");
+        if (krb5 != null) builder.environment().put("KAFKA_OPTS", "-Djava.security.krb5.conf=" + krb5);
+        return builder.start();
     }
 
     /** Returns the error that an Ottla process printed last. */

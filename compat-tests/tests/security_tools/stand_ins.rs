@@ -1,5 +1,5 @@
-//! Compares Ottla's replacements for `kafka-acls` and `kafka-storage format --add-scram` with
-//! Kafka's own tools.
+//! Compares Ottla's replacements for `kafka-acls`, `kafka-configs` and `kafka-storage format
+//! --add-scram` with Kafka's own tools.
 
 use std::path::Path;
 use std::process::Command;
@@ -100,6 +100,71 @@ fn the_stand_in_for_kafka_acls_prints_and_changes_what_kafkas_tool_does() -> Res
             sorted_lines(&ours) == sorted_lines(&kafkas),
             "after {call}\nours: {ours}\nKafka: {kafkas}"
         );
+    }
+    Ok(())
+}
+
+/// A call that begins with `!` is expected to fail.
+const CONFIG_CALLS: &str = "\
+--describe --entity-type users
+--alter --entity-type users --entity-name ann --add-config SCRAM-SHA-256=[password=a,b=c]
+--alter --user ann --add-config SCRAM-SHA-512=[iterations=8192,password=secret]
+--alter --user bob --add-config SCRAM-SHA-512=[password=secret]
+--alter --user ann --add-config producer_byte_rate=10485760,request_percentage=9.5
+--alter --user-defaults --add-config consumer_byte_rate=100000000
+--alter --entity-type users --entity-name ann --entity-type clients --entity-default \
+    --add-config producer_byte_rate=1024
+--alter --entity-type clients --entity-default --entity-type users --entity-name bob \
+    --add-config producer_byte_rate=2048
+--alter --user ann --client c --add-config consumer_byte_rate=1
+--alter --client c --add-config consumer_byte_rate=2
+--alter --entity-type ips --entity-name 10.0.0.7 --add-config connection_creation_rate=5
+--alter --ip-defaults --add-config connection_creation_rate=50
+--describe --entity-type users
+--describe --entity-type users --entity-name ann
+--describe --user nobody
+--describe --entity-type users --entity-default
+--describe --entity-type users --entity-type clients
+--describe --entity-type users --entity-name ann --entity-type clients
+--describe --entity-type clients
+--describe --entity-type ips
+--describe --ip 10.0.0.7
+!--alter --user ann --add-config SCRAM-SHA-256=[secret]
+!--alter --user ann --add-config SCRAM-SHA-256=[iterations=100,password=secret]
+!--alter --user ann --add-config SCRAM-SHA-256=[password=secret],producer_byte_rate=1
+!--alter --user-defaults --add-config SCRAM-SHA-256=[password=secret]
+!--alter --client c --add-config SCRAM-SHA-256=[password=secret]
+!--alter --user ann --add-config retention.ms=1
+!--alter --user ann --add-config producer_byte_rate=fast
+!--alter --user bob --delete-config SCRAM-SHA-256
+!--alter --entity-type users --add-config producer_byte_rate=1
+!--alter --entity-type users --entity-name ann --entity-type topics --entity-name t \
+    --add-config producer_byte_rate=1
+--alter --user bob --delete-config producer_byte_rate
+--alter --user ann --delete-config producer_byte_rate --add-config consumer_byte_rate=3
+--alter --user ann --delete-config SCRAM-SHA-256
+--describe --entity-type users";
+
+#[test]
+fn the_stand_in_for_kafka_configs_manages_users_and_quotas_as_kafkas_tool_does() -> Result<()> {
+    require!(JAVA);
+    let (here, there) = (broker_with_acls()?, broker_with_acls()?);
+    let (mut tools, binary) = (Tools::start(there.bootstrap())?, ottla_binary()?);
+    // Kafka prints the values of an entity in the order of a hash table.
+    let words = |text: &str| text.replace(" are ", "\n").replace(", ", "\n");
+    for call in CONFIG_CALLS.lines() {
+        let (fails, arguments) = (call.starts_with('!'), call.trim_start_matches('!'));
+        let mut command = Command::new(&binary);
+        command.args(["kafka-configs", "--bootstrap-server", here.bootstrap()]);
+        let ours = run(command.args(arguments.split(' ')), b"")?;
+        let kafkas = tools.call("configs", arguments)?;
+        let both = format!("{call}\nours: {}\nKafka: {kafkas}", ours.all());
+        ensure!(
+            ours.status.success() != fails && kafkas.contains("$Ended: 1") == fails,
+            "{both}"
+        );
+        let is_equal = sorted_lines(&words(&ours.stdout)) == sorted_lines(&words(&kafkas));
+        ensure!(fails || is_equal, "{both}");
     }
     Ok(())
 }

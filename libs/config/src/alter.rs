@@ -254,6 +254,10 @@ fn resolve(
         })?,
     };
     check_value(key, name, &text)?;
+    if of_brokers && config.ignores_login_setting(name, &text) {
+        let key = name.to_owned();
+        return Err(AlterError::ReadOnly { key });
+    }
     Ok(Some(Some(text)))
 }
 

@@ -311,7 +311,18 @@ impl Builder<'_> {
         self.clamped_factors(config.replication.voters.len().max(1));
         self.groups();
         config.static_values = self.values.clone();
+        self.ignored_login_settings(&config);
         config
+    }
+
+    fn ignored_login_settings(&mut self, config: &Config) {
+        for (name, value) in config.static_values.iter() {
+            let is_reported = self.errors.iter().any(|error| error.key == name);
+            let why = crate::login_settings::why_refused(config, name, &value.text);
+            if let Some(why) = why.filter(|_| !is_reported) {
+                self.refuse(name, Problem::Security(why));
+            }
+        }
     }
 
     fn groups(&mut self) {
@@ -561,13 +572,6 @@ impl Builder<'_> {
         });
         let plain = SecurityProtocol::Plaintext;
         let is_plain = config.listeners.iter().all(|one| one.protocol == plain);
-        let builder = "principal.builder.class";
-        let is_foreign = |class: String| !class.ends_with(".DefaultKafkaPrincipalBuilder");
-        if !is_plain && self.text(builder).is_some_and(is_foreign) {
-            let why = "Java classes cannot be loaded, and ignoring this one would change the \
-                 names of users";
-            self.refuse(builder, Problem::Security(why.to_owned()));
-        }
         let is_alone = config.replication.is_open || !config.is_clustered();
         if !(is_alone && is_plain && config.replication.is_broker) {
             if let Some(protocol) = unserved {

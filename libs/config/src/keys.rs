@@ -88,7 +88,10 @@ mod why {
     pub(super) const TLS_VERSION: &str = "the newest of ssl.enabled.protocols is preferred";
     pub(super) const LOGIN_CLASSES: &str =
         "Kafka's standard classes are built in, and a SASL listener rejects other classes";
-    pub(super) const KERBEROS: &str = "Kerberos is not supported";
+    pub(super) const TICKETS: &str =
+        "tickets from a keytab are renewed after half of their lifetime, without kinit";
+    pub(super) const LOGIN_CODE: &str =
+        "only Java's and Kafka's own are accepted, where another would change logins";
     pub(super) const ASSERTIONS: &str = "a broker obtains its token with a client id and secret";
     pub(super) const SCOPES: &str = "authorization uses a token's subject, not its scope";
     pub(super) const PROVIDER: &str = "requests to the identity provider use built-in timing";

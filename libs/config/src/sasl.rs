@@ -9,12 +9,15 @@ use std::sync::Arc;
 use ottla_security::Secret;
 use ottla_security::jaas::{self, Module};
 use ottla_security::sasl::{
-    BearerRules, Login, Mechanism, Offer, Place, SettingError, check_classes,
+    BearerRules, KerberosServer, Login, Mechanism, Offer, Place, SettingError, ShortNames,
+    UnsignedRules, check_classes,
 };
 
-use crate::{Config, ListenerName, StaticValues, Value, broker_key, load, text};
+use crate::{Config, ListenerName, StaticValues, Value, broker_key, java_options, load, text};
 
 pub(crate) const JAAS_FILE: &str = "ottla.sasl.jaas.file";
+const UNSIGNED_TOKENS: &str = "ottla.sasl.allow.unsigned.tokens";
+const KEYS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 const JAAS: &str = "sasl.jaas.config";
 const ENABLED: &str = "sasl.enabled.mechanisms";
 const INTER_BROKER_MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";
@@ -41,15 +44,29 @@ impl Sasl {
     pub fn offer(&self, listener: &ListenerName) -> Option<&Arc<Offer>> {
         self.offers.get(listener)
     }
+
+    /// Returns the listeners on which anybody can log in as any user.
+    pub fn with_unsigned_tokens(&self) -> impl Iterator<Item = &ListenerName> {
+        let offers = self.offers.iter();
+        offers.filter_map(|(name, offer)| offer.unsigned.as_ref().map(|_| name))
+    }
+
+    /// Loads the Kerberos library and reads the keytabs, if a listener offers GSSAPI.
+    pub fn check_kerberos(&self) -> Result<(), (ListenerName, String)> {
+        self.offers.iter().try_for_each(|(name, offer)| {
+            let checked = offer
+                .kerberos
+                .as_deref()
+                .map_or(Ok(()), KerberosServer::check);
+            checked.map_err(|why| (name.clone(), why))
+        })
+    }
 }
 
 /// Extracts the path of the JAAS file from Kafka's JVM options in `KAFKA_OPTS`.
 pub(crate) fn file_in<'a>(variable: &str, options: &'a str) -> Option<&'a str> {
-    let mut words = options.split_whitespace().rev();
-    let path = words
-        .find_map(|word| word.split_once("-Djava.security.auth.login.config="))?
-        .1;
-    (variable == "KAFKA_OPTS").then(|| path.trim_matches(['=', '"', '\'']))
+    let path = java_options::property(options, java_options::JAAS_FILE);
+    path.filter(|_| variable == java_options::VARIABLE)
 }
 
 /// Completes `config.sasl` once the listeners are known.
@@ -145,7 +162,12 @@ impl<'a> Keys<'a> {
             let module = self.module(mechanism)?;
             match mechanism {
                 Mechanism::Plain => offer.plain = keys.plain_users(&module)?,
+                Mechanism::OauthBearer if keys.takes_unsigned_tokens()? => {
+                    let rules = UnsignedRules::new(&module);
+                    offer.unsigned = Some(rules.map_err(|it| keys.refuse(&it.key, it.why))?);
+                }
                 Mechanism::OauthBearer => offer.bearer = Some(keys.bearer_rules()?),
+                Mechanism::Gssapi => offer.kerberos = Some(Arc::new(keys.kerberos(&module)?)),
                 Mechanism::Scram(_) => {}
             }
             let session_ms = u64::try_from(keys.value("connections.max.reauth.ms")?.integer());
@@ -225,11 +247,36 @@ impl<'a> Keys<'a> {
         }
     }
 
+    fn kerberos(self, module: &Module) -> Result<KerberosServer, SettingError> {
+        let key = "sasl.kerberos.principal.to.local.rules";
+        let names = ShortNames::parse(self.value(key)?.list());
+        let names = names.map_err(|why| self.refuse(key, why))?;
+        KerberosServer::new(module, names).map_err(|error| self.refuse(&error.key, error.why))
+    }
+
+    /// Whether the listener asks for Kafka's unsigned tokens. Fails if they are not allowed.
+    fn takes_unsigned_tokens(self) -> Result<bool, SettingError> {
+        let handler = "sasl.server.callback.handler.class";
+        let is_asked = match self.text(handler) {
+            Some(class) => class.ends_with(".OAuthBearerUnsecuredValidatorCallbackHandler"),
+            None => self.text(KEYS_URL).is_none(),
+        };
+        if is_asked && !self.value(UNSIGNED_TOKENS)?.boolean() {
+            let key = self.text(handler).map_or(KEYS_URL, |_| handler);
+            let why = format!(
+                "OAUTHBEARER needs the keys of an identity provider, because anybody can write an \
+                 unsigned token; for tests only, set {UNSIGNED_TOKENS}=true"
+            );
+            return Err(self.refuse(key, why));
+        }
+        Ok(is_asked)
+    }
+
     fn bearer_rules(self) -> Result<BearerRules, SettingError> {
         let key = |name: &str| format!("sasl.oauthbearer.{name}");
-        let url = key("jwks.endpoint.url");
+        let url = self.text(KEYS_URL).unwrap_or_default();
         let rules = BearerRules {
-            keys: Place::of_setting(&self.name(&url), &self.text(&url).unwrap_or_default())?,
+            keys: Place::of_setting(&self.name(KEYS_URL), &url)?,
             refresh_ms: self
                 .value(&key("jwks.endpoint.refresh.ms"))?
                 .integer()
@@ -255,12 +302,15 @@ impl<'a> Keys<'a> {
         Ok(rules)
     }
 
-    /// Builds this node's own credentials, for the mechanism that `key` names or else the
-    /// listener's first. `offer` is this node's server side of the same listener.
+    /// Builds this node's own credentials, for the mechanism that `key` names or else for
+    /// GSSAPI or the listener's first. `offer` is this node's server side of the same listener.
     fn own_login(self, key: &str, offer: Option<&mut Offer>) -> Result<Login, SettingError> {
         let mechanism = match self.text(key) {
             Some(name) => Some(Mechanism::of_setting(key, &name)?),
-            None => self.mechanisms()?.first().copied(),
+            None => {
+                let enabled = self.mechanisms()?.into_iter();
+                enabled.min_by_key(|one| *one != Mechanism::Gssapi)
+            }
         };
         let mechanism = mechanism.filter(|one| offer.as_ref().is_none_or(|offer| offer.has(*one)));
         let not_enabled =
@@ -269,7 +319,7 @@ impl<'a> Keys<'a> {
         if key == CONTROLLER_MECHANISM && mechanism == Mechanism::OauthBearer {
             return Err(SettingError::new(
                 key,
-                "controllers support PLAIN and SCRAM, but not OAUTHBEARER",
+                "controllers support PLAIN, SCRAM and GSSAPI, but not OAUTHBEARER",
             ));
         }
         let keys = self.with(mechanism);

@@ -7,5 +7,6 @@
 
 mod files;
 mod keys_like_kafka;
+mod login_settings;
 mod providers;
 mod validators;

@@ -45,6 +45,25 @@ pub struct Credentials {
     pub tokens: BTreeMap<Arc<str>, DelegationToken>,
 }
 
+/// Names a stored credential. A changed password keeps its id.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum CredentialId {
+    Scram(Arc<str>, ScramMechanism),
+    Token(Arc<str>),
+}
+
+impl Credentials {
+    /// Returns the last time at which the credential is valid, or `None` if it does not exist.
+    pub fn valid_until_ms(&self, id: &CredentialId) -> Option<i64> {
+        match id {
+            CredentialId::Scram(user, mechanism) => {
+                self.scram.get(user)?.get(mechanism).map(|_| i64::MAX)
+            }
+            CredentialId::Token(id) => self.tokens.get(id).map(|it| it.expiry_ms.min(it.max_ms)),
+        }
+    }
+}
+
 /// The range of SCRAM iteration counts that Kafka accepts.
 pub const ITERATIONS: RangeInclusive<u32> = 4096..=16_384;
 

@@ -14,6 +14,17 @@ pub struct Module {
     pub options: BTreeMap<String, String>,
 }
 
+impl Module {
+    /// Returns the entry as a value of `sasl.jaas.config`.
+    pub fn to_line(&self) -> String {
+        let quoted =
+            |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
+        let options = self.options.iter();
+        let options = options.map(|(name, value)| format!(" {}={}", quoted(name), quoted(value)));
+        format!("{} required{};", self.class, String::from_iter(options))
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0} is missing; the format of an entry is: CLASS required name=\"value\" ...;")]
 pub struct Missing(&'static str);

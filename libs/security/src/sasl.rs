@@ -1,20 +1,26 @@
 //! SASL authentication. Both sides are state machines that take a message and return a message:
-//! [`Attempt`] is the client side and [`Exchange`] the server side. Kerberos and channel binding
-//! are not supported. SASLprep is not applied, as in Kafka.
+//! [`Attempt`] is the client side and [`Exchange`] the server side. Channel binding is not
+//! supported. SASLprep is not applied, as in Kafka.
 
 mod attempt;
 mod bearer;
 mod exchange;
 mod jwks;
+mod kerberos;
 mod login;
 mod scram;
+mod short_names;
+mod unsigned;
 mod users;
 
 pub use attempt::{Attempt, ClientAuthError};
 pub use bearer::{BearerRules, Place};
 pub use exchange::{Exchange, Refusal, Step, User, Why};
 pub use jwks::{KeySet, NoKeys, Unusable};
-pub use login::{Login, Lookup, SettingError, TokenSigner, TokenSource, check_classes};
+pub use kerberos::{KerberosLogin, KerberosServer};
+pub use login::{KeptToken, Login, Lookup, SettingError, TokenSigner, TokenSource, check_classes};
+pub use short_names::ShortNames;
+pub use unsigned::{UnsignedClaims, UnsignedRules};
 pub use users::{Known, Offer, TokenCredentials};
 
 use crate::credential::ScramMechanism;
@@ -24,14 +30,16 @@ pub enum Mechanism {
     Plain,
     Scram(ScramMechanism),
     OauthBearer,
+    Gssapi,
 }
 
 impl Mechanism {
-    pub const ALL: [Mechanism; 4] = [
+    pub const ALL: [Mechanism; 5] = [
         Mechanism::Plain,
         Mechanism::Scram(ScramMechanism::Sha256),
         Mechanism::Scram(ScramMechanism::Sha512),
         Mechanism::OauthBearer,
+        Mechanism::Gssapi,
     ];
 
     pub fn name(self) -> &'static str {
@@ -39,6 +47,7 @@ impl Mechanism {
             Mechanism::Plain => "PLAIN",
             Mechanism::Scram(scram) => scram.name(),
             Mechanism::OauthBearer => "OAUTHBEARER",
+            Mechanism::Gssapi => "GSSAPI",
         }
     }
 
@@ -64,6 +73,7 @@ impl Mechanism {
             Mechanism::Plain => "PlainLoginModule",
             Mechanism::Scram(_) => "ScramLoginModule",
             Mechanism::OauthBearer => "OAuthBearerLoginModule",
+            Mechanism::Gssapi => "Krb5LoginModule",
         }
     }
 }

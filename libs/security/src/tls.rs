@@ -5,7 +5,6 @@ mod algorithms;
 mod der;
 mod encrypted;
 mod failures;
-mod java_regex;
 mod jks;
 mod names;
 mod normalize;

@@ -2,8 +2,12 @@
 //! JAAS parser.
 
 use ottla_security::credential::ScramMechanism::Sha256;
-use ottla_security::credential::{Credentials, DelegationToken, ScramCredential, token_password};
-use ottla_security::sasl::{Attempt, Known, Login, Mechanism, Offer, TokenCredentials, User, Why};
+use ottla_security::credential::{
+    CredentialId, Credentials, DelegationToken, ScramCredential, token_password,
+};
+use ottla_security::sasl::{
+    Attempt, Known, Login, Mechanism, Offer, ShortNames, TokenCredentials, UnsignedRules, User, Why,
+};
 use ottla_security::{Principal, Secret, jaas};
 use rand::prelude::*;
 
@@ -29,7 +33,7 @@ fn converse(
     mut change: impl FnMut(usize, &mut Vec<u8>),
 ) -> Result<User, Option<Why>> {
     let mut server = known.offer.begin(login.mechanism.name()).unwrap();
-    let (mut client, mut message) = Attempt::begin(login).unwrap();
+    let (mut client, mut message) = Attempt::begin(login, None).unwrap();
     for number in [0, 2] {
         change(number, &mut message);
         let mut step = server
@@ -115,7 +119,12 @@ fn a_stored_password_ends_the_configured_one() {
             converse(&scram(NAME, password), &known, |_, _| ()).is_ok(),
             is_in
         );
-        assert_eq!(known.has_scram(Sha256, NAME, &Secret::new(password)), is_in);
+        assert_eq!(
+            known
+                .scram_user(Sha256, NAME, &Secret::new(password))
+                .is_some(),
+            is_in
+        );
     }
 }
 
@@ -152,7 +161,8 @@ fn a_delegation_token_stands_for_its_owner_until_it_expires() {
         Ok(User {
             principal,
             by_token: true,
-            until_ms: Some(10)
+            until_ms: Some(10),
+            credential: Some(CredentialId::Token("id".into())),
         })
     );
     assert_eq!(at(10), Err(Some(Why::Credentials)));
@@ -177,7 +187,101 @@ fn any_password_survives_jaas_and_no_text_breaks_the_reader() {
             jaas::file(&format!("S {{{line}{line}}};")).unwrap()["S"].len(),
             2
         );
+        assert_eq!(
+            jaas::line(&module.to_line()).unwrap().options,
+            module.options
+        );
         assert!(jaas::line(&text).is_err());
         let _ = jaas::file(&text);
     }
+}
+
+#[test]
+fn the_first_rule_that_applies_names_a_kerberos_principal() {
+    let parse =
+        |rules: &[&str]| ShortNames::parse(&Vec::from_iter(rules.iter().map(|it| it.to_string())));
+    let names = parse(&[
+        r"RULE:[1:$1@$0](.*@PARTNER\.COM)s/(.*)@.*/partner-$1/L",
+        "RULE:[2:$1%$2](svc%.*)s/[.%]/_/g/U",
+        "RULE:[2:$1%$2](one%.*)s/[.%]/_/",
+        "RULE:[1:$1@$0](.*@KEPT)",
+        "DEFAULT",
+    ]);
+    let names = names.unwrap();
+    for (principal, name) in [
+        ("ann@HOME", Some("ann")),
+        ("kafka/host@HOME", Some("kafka")),
+        ("Ann@PARTNER.COM", Some("partner-ann")),
+        ("svc/a.b@HOME", Some("SVC_A_B")),
+        ("one/a.b@ELSEWHERE", Some("one_a.b")),
+        ("ann@home", None),
+        ("ann@PARTNERxCOM", None),
+        ("ann@KEPT", None),
+        ("admin/a/b@HOME", None),
+        (r"admin\@HOME@OTHER", None),
+    ] {
+        assert_eq!(
+            names.of(principal, Some("HOME")).as_deref(),
+            name,
+            "{principal}"
+        );
+    }
+    for wrong in [
+        "default",
+        "RULE:[1:$2]",
+        "RULE:[1:$]",
+        "RULE:[:$1]",
+        "RULE:[1:$1](*)",
+        "RULE:[1:$1]x",
+    ] {
+        assert!(parse(&[wrong]).is_err(), "{wrong}");
+    }
+    let parts = [
+        "RULE:", "[1:", "[2:", "$1", "$0", "$", "]", "(", ".*", ")", "s/", "/", "g", "L", "ü",
+    ];
+    let mut rng = StdRng::seed_from_u64(3);
+    for round in 0..3000 {
+        let rest = String::from_iter((0..round % 9).map(|_| *parts.choose(&mut rng).unwrap()));
+        let name = parse(&[&format!("RULE:[1:{rest}")])
+            .ok()
+            .and_then(|it| it.of("ü@R", None));
+        assert!(name.is_none_or(|name| !name.contains(['/', '@'])), "{rest}");
+    }
+}
+
+#[test]
+fn an_unsigned_token_needs_the_rules_for_it_and_the_claims_that_they_require() {
+    let module = |options: &str| jaas::line(&format!("M required {options};")).unwrap();
+    let token = |options: &str| {
+        let login = Login::of(Mechanism::OauthBearer, &module(options), &|_| None).unwrap();
+        String::from_utf8(login.unsigned.unwrap().token(5000).expose().to_vec()).unwrap()
+    };
+    let mut offer = offer();
+    let ann = "unsecuredLoginStringClaim_name=ann unsecuredLoginLifetimeSeconds=2";
+    let good = token(&format!(
+        "{ann} unsecuredLoginListClaim_scope=\"|read|write\""
+    ));
+    assert!(Known::configured(&offer).bearer(&good).is_err());
+    let rules = "unsecuredValidatorPrincipalClaimName=name unsecuredValidatorRequiredScope=write";
+    offer.unsigned = Some(UnsignedRules::new(&module(rules)).unwrap());
+    let name_at = |now_ms, token: &str| {
+        let known = Known {
+            now_ms,
+            ..Known::configured(&offer)
+        };
+        known
+            .bearer(token)
+            .map(|user| user.principal.name().to_owned())
+    };
+    assert_eq!(name_at(5000, &good).as_deref(), Ok("ann"));
+    assert_eq!(name_at(7000, &good), Err(Why::Token("has expired")));
+    assert_eq!(name_at(0, &good), Err(Why::Token("is not valid yet")));
+    assert_eq!(
+        name_at(5000, &token(ann)),
+        Err(Why::Token("lacks a required scope"))
+    );
+    assert_eq!(
+        name_at(5000, &format!("{good}x")),
+        Err(Why::Token("is not an unsigned JWT"))
+    );
 }

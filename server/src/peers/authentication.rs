@@ -25,7 +25,8 @@ use crate::net::{Certificates, tls};
 use ottla_broker::broker::Broker;
 use ottla_broker::security::authorize;
 
-const MESSAGE_BYTES_MAX: u32 = 16 << 10;
+/// A Kerberos ticket of Active Directory can have 48,000 bytes.
+const MESSAGE_BYTES_MAX: u32 = 64 << 10;
 /// Sent instead of a length prefix to reject a login.
 const REFUSED: u32 = u32::MAX;
 /// This many Kafka clients can wait for the node to start. Further ones are disconnected.
@@ -82,7 +83,7 @@ impl PeerAuthenticator {
             None => Box::new(socket),
         };
         if let Some(login) = &self.config.sasl.to_controllers {
-            log_in(&mut stream, login).await?;
+            log_in(&mut stream, login, host).await?;
         }
         Ok(stream)
     }
@@ -178,7 +179,7 @@ impl PeerAuthenticator {
             let step = exchange.step(&message, &Known::configured(offer));
             let step = step.map_err(|refused| {
                 audit(&refused.claimed, false);
-                refusal(format!("the peer's login was refused: {}", refused.why))
+                refusal(format!("the peer's login was refused: {refused}"))
             })?;
             write(stream, &step.answer).await?;
             if let Some(user) = step.user {
@@ -214,13 +215,21 @@ impl PeerAuthenticator {
     }
 }
 
-async fn log_in(stream: &mut Stream, login: &Login) -> io::Result<()> {
+async fn log_in(stream: &mut Stream, login: &Login, host: &str) -> io::Result<()> {
+    let (own, host) = (login.clone(), host.to_owned());
+    // Kerberos may wait for its KDC, which must not delay the other peers.
+    let begun = tokio::task::spawn_blocking(move || Attempt::begin(&own, Some(&host)));
+    let (mut attempt, first) = begun.await?.map_err(refusal)?;
     write(stream, login.mechanism.name().as_bytes()).await?;
-    let (mut attempt, first) = Attempt::begin(login).map_err(refusal)?;
     let mut next = Some(first);
     while let Some(message) = next {
         write(stream, &message).await?;
-        next = attempt.step(&read(stream).await?).map_err(refusal)?;
+        let answer = read(stream).await.inspect_err(|error| {
+            if error.kind() == io::ErrorKind::PermissionDenied {
+                login.note_refusal();
+            }
+        })?;
+        next = attempt.step(&answer).map_err(refusal)?;
     }
     Ok(())
 }

@@ -44,9 +44,11 @@ impl LocalBroker {
     /// Connects a service of this node to the cluster, with the broker's permissions and without
     /// quotas.
     pub(crate) fn connect(&self, client_id: &str) -> Outcome<Cluster> {
-        let access = self
-            .get()
-            .map(|broker| broker.certificates.inter_broker_access(&self.config));
+        let access = self.get().map(|broker| {
+            broker
+                .certificates
+                .inter_broker_access(&self.config, &broker.metadata.image())
+        });
         let Some((access, address)) = access.zip(self.address) else {
             let what = "the broker has stopped";
             return Err(Error::new(

@@ -1,17 +1,20 @@
 //! The console's logins. A cookie holds a random token, which stands for the credentials that this
-//! broker keeps in memory. They are checked again like those of any request, so a session ends when
-//! its password is changed, its user is deleted or its bearer token expires.
+//! broker keeps in memory. A session ends when its user is deleted, or when the credentials fail
+//! their next check: after the login's lifetime if it has one, and otherwise with each request.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use axum::http::{HeaderMap, HeaderValue, header};
+use axum::http::{HeaderMap, header};
 use ottla_security::{Principal, Secret};
 use parking_lot::Mutex;
 use rand::SeedableRng as _;
 use rand::distr::{Alphanumeric, SampleString as _};
 use rand::rngs::StdRng;
+
+use crate::login::Login;
 
 const LIFETIME: Duration = Duration::from_secs(12 * 3600);
 const SESSIONS_MAX: usize = 1024;
@@ -21,9 +24,7 @@ const TOKEN_LETTERS: usize = 43;
 
 struct Session {
     token: Secret,
-    user: Principal,
-    /// The value of an `Authorization` header.
-    credentials: HeaderValue,
+    login: Arc<Login>,
     began: Instant,
 }
 
@@ -59,39 +60,42 @@ impl Cookies {
         self.token(headers).is_some()
     }
 
-    /// Returns the credentials of the request's session, if it has one that has not ended.
-    pub(crate) fn credentials(&self, headers: &HeaderMap, now: Instant) -> Option<HeaderValue> {
+    /// Returns the login of the request's session, if it has one that has not ended.
+    pub(crate) fn login(&self, headers: &HeaderMap, now: Instant) -> Option<Arc<Login>> {
         let token = self.token(headers)?;
         let sessions = self.sessions.lock();
         let session = sessions.get(&self.hasher.hash_one(token))?;
         (session.token == Secret::new(token) && now < session.began + LIFETIME)
-            .then(|| session.credentials.clone())
+            .then(|| Arc::clone(&session.login))
+    }
+
+    /// Stores the result of checking the credentials of the request's session again.
+    pub(crate) fn renew(&self, headers: &HeaderMap, login: &Arc<Login>) {
+        let key = self.token(headers).map(|token| self.hasher.hash_one(token));
+        let mut sessions = self.sessions.lock();
+        if let Some(session) = key.and_then(|key| sessions.get_mut(&key)) {
+            session.login = Arc::clone(login);
+        }
     }
 
     /// Begins a session, and returns the value of the `Set-Cookie` header.
-    pub(crate) fn begin(
-        &self,
-        user: Principal,
-        credentials: HeaderValue,
-        is_https: bool,
-        now: Instant,
-    ) -> String {
+    pub(crate) fn begin(&self, login: Arc<Login>, is_https: bool, now: Instant) -> String {
         let token = Alphanumeric.sample_string(&mut StdRng::from_os_rng(), TOKEN_LETTERS);
         let mut sessions = self.sessions.lock();
         sessions.retain(|_, one| now < one.began + LIFETIME);
-        let own = sessions.values().filter(|one| one.user == user).count();
+        let is_own = |one: &Session| one.login.user.principal == login.user.principal;
+        let own = sessions.values().filter(|one| is_own(one)).count();
         if own >= SESSIONS_PER_USER_MAX || sessions.len() >= SESSIONS_MAX {
             let oldest = sessions
                 .iter()
-                .min_by_key(|(_, one)| (one.user != user, one.began));
+                .min_by_key(|(_, one)| (!is_own(one), one.began));
             if let Some(key) = oldest.map(|(key, _)| *key) {
                 sessions.remove(&key);
             }
         }
         let session = Session {
             token: Secret::new(&*token),
-            user,
-            credentials,
+            login,
             began: now,
         };
         sessions.insert(self.hasher.hash_one(token.as_bytes()), session);
@@ -101,7 +105,10 @@ impl Cookies {
     /// Ends the request's session, and returns its user.
     pub(crate) fn end(&self, headers: &HeaderMap) -> Option<Principal> {
         let key = self.hasher.hash_one(self.token(headers)?);
-        self.sessions.lock().remove(&key).map(|one| one.user)
+        self.sessions
+            .lock()
+            .remove(&key)
+            .map(|one| one.login.user.principal.clone())
     }
 
     /// Returns the value of the `Set-Cookie` header that removes the cookie.
@@ -120,16 +127,15 @@ impl Cookies {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use ottla_broker::security::login::Admitted;
+
     use super::*;
 
     /// Logs in, and returns the headers of the browser's next request.
     fn log_in(cookies: &Cookies, user: &'static str, now: Instant) -> HeaderMap {
-        let set = cookies.begin(
-            Principal::user(user),
-            HeaderValue::from_static(user),
-            false,
-            now,
-        );
+        let admitted = Admitted::unlimited(Principal::user(user));
+        let login = Login::new(admitted, Secret::new(user), [127, 0, 0, 1].into());
+        let set = cookies.begin(login, false, now);
         let sent = format!("theme=dark; {}", set.split(';').next().unwrap());
         HeaderMap::from_iter([(header::COOKIE, sent.parse().unwrap())])
     }
@@ -139,10 +145,13 @@ mod tests {
         let cookies = Cookies::new("ottla".to_owned());
         let now = Instant::now();
         let headers = log_in(&cookies, "ann", now);
-        assert_eq!(cookies.credentials(&headers, now).unwrap(), "ann");
-        assert_eq!(cookies.credentials(&headers, now + LIFETIME), None);
+        assert_eq!(
+            cookies.login(&headers, now).unwrap().header,
+            Secret::new("ann")
+        );
+        assert!(cookies.login(&headers, now + LIFETIME).is_none());
         assert_eq!(cookies.end(&headers), Some(Principal::user("ann")));
-        assert_eq!(cookies.credentials(&headers, now), None);
+        assert!(cookies.login(&headers, now).is_none());
     }
 
     #[test]
@@ -153,8 +162,8 @@ mod tests {
         for _ in 0..=SESSIONS_MAX {
             log_in(&cookies, "bob", now + Duration::from_secs(1));
         }
-        assert!(cookies.credentials(&other, now).is_some());
-        assert!(cookies.credentials(&first, now).is_none());
+        assert!(cookies.login(&other, now).is_some());
+        assert!(cookies.login(&first, now).is_none());
         assert_eq!(cookies.sessions.lock().len(), SESSIONS_PER_USER_MAX + 1);
     }
 }

@@ -16,6 +16,7 @@ use ottla_security::Identity;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
+use crate::login::KeptLogin;
 use crate::permits::Permits;
 use crate::problem::{Answer, Problem};
 use crate::session::UserSession;
@@ -58,6 +59,7 @@ pub(crate) struct Member<M: Membership> {
     pub(crate) id: String,
     pub(crate) subscription: M,
     owner: Option<Identity>,
+    login: Option<Arc<KeptLogin>>,
     jobs: SyncSender<Job<M>>,
     looked_up: Mutex<Instant>,
     /// The reason why the member ended, once it has.
@@ -91,6 +93,7 @@ impl<M: Membership> Members<M> {
         by_name
             .values()
             .filter(|one| one.group == group && one.owner == session.user)
+            .inspect(|one| one.adopt_login(session))
             .cloned()
             .collect()
     }
@@ -105,6 +108,7 @@ impl<M: Membership> Members<M> {
         let found = by_name.get(&(group.to_owned(), id.to_owned(), session.user.clone()));
         let found = found.ok_or_else(|| M::absent(group, id))?;
         *found.looked_up.lock() = Instant::now();
+        found.adopt_login(session);
         Ok(Arc::clone(found))
     }
 
@@ -147,6 +151,7 @@ pub(crate) fn start_member<M: Membership>(
         id: id.to_owned(),
         subscription,
         owner: node.user.clone(),
+        login: node.login.clone(),
         jobs,
         looked_up: Mutex::new(Instant::now()),
         ended: watch::Sender::new(None),
@@ -172,6 +177,13 @@ pub(crate) fn start_member<M: Membership>(
 impl<M: Membership> Member<M> {
     fn name(&self) -> Name {
         (self.group.clone(), self.id.clone(), self.owner.clone())
+    }
+
+    /// A member that is used with a new password outlasts the old one.
+    fn adopt_login(&self, session: &UserSession) {
+        if let Some((own, later)) = self.login.as_ref().zip(session.login.as_ref()) {
+            own.adopt(later);
+        }
     }
 
     /// Runs `work` on the member's thread once it has joined its group. Returns `None` if the
@@ -241,7 +253,7 @@ impl<M: Membership> Member<M> {
     ) -> Answer<()> {
         let mut asked = Instant::now();
         while members.holds(self) {
-            node.must_be_ready()?;
+            node.must_last()?;
             if !M::maintain(state)? {
                 continue;
             }

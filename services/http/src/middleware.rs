@@ -1,17 +1,19 @@
 //! The checks that every request passes before its handler: origin, size limit, authentication and
 //! authorization. The common response headers are also set here.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
 use axum::body::HttpBody as _;
 use axum::extract::{ConnectInfo, Request, State};
-use axum::http::{HeaderName, HeaderValue, Method, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use axum::middleware::{self, Next};
 use axum::response::Response;
 use axum::routing::MethodRouter;
 use ottla_broker::observe::panics;
 use ottla_security::acl::{CLUSTER, ResourceType};
+use ottla_security::{Identity, Secret};
 
 use crate::app::App;
 use crate::change::{refuse_dry_run, refuse_dry_run_in_body};
@@ -20,7 +22,7 @@ use crate::cookies::Cookies;
 use crate::guard::{self, Access};
 use crate::input::{Text, too_large};
 use crate::limits::RESERVED_CONNECTIONS;
-use crate::login::{Logins, identify};
+use crate::login::{KeptLogin, Login, Logins, identify};
 use crate::problem::{Answer, Problem};
 use crate::route::{Api, Right, Route};
 use crate::session::{ByCookie, Unauthenticated, UserSession};
@@ -68,7 +70,7 @@ async fn handle(
         || context.cookies.is_sent(request.headers());
     let answered = panics::catch_async(async {
         admit(node, route, &peer, &request)?;
-        authenticate(&context, &peer, &mut request).await?;
+        let login = authenticate(&context, &peer, &mut request).await?;
         if route.has_dry_run() {
             request.extensions_mut().insert::<&'static Route>(route);
         } else if !route.only_reads() || route.access == Access::ChangingGet {
@@ -82,7 +84,15 @@ async fn handle(
             }
         }
         let _held_until_answered = peer.unanswered.upgrade();
-        Ok(next.run(request).await)
+        let Some(login) = login else {
+            return Ok(next.run(request).await);
+        };
+        // A request that waits for records must not outlast its user.
+        tokio::select! {
+            biased;
+            problem = login.revocation() => Err(problem),
+            response = next.run(request) => Ok(response),
+        }
     });
     let answer = answered.await.unwrap_or_else(|| Err(Problem::internal()));
     let mut response = answer.unwrap_or_else(context.api.refuse);
@@ -124,33 +134,48 @@ fn admit(node: &Node, route: &Route, peer: &Peer, request: &Request) -> Answer<(
 }
 
 /// Authenticates and authorizes the request, and attaches the [`UserSession`] for the handler.
-async fn authenticate(context: &Context, peer: &Peer, request: &mut Request) -> Answer<()> {
-    let Context { node, route, .. } = context;
-    let given = request.headers_mut().remove(header::AUTHORIZATION);
-    let has_header = given.is_some();
-    let given = given.or_else(|| {
-        context
-            .cookies
-            .credentials(request.headers(), Instant::now())
-    });
-    if given.is_some() && !has_header {
+async fn authenticate(
+    context: &Context,
+    peer: &Peer,
+    request: &mut Request,
+) -> Answer<Option<Arc<Login>>> {
+    let Context {
+        node,
+        route,
+        cookies,
+        ..
+    } = context;
+    let header = request.headers_mut().remove(header::AUTHORIZATION);
+    let of_cookie = header
+        .is_none()
+        .then(|| cookies.login(request.headers(), Instant::now()))
+        .flatten();
+    if of_cookie.is_some() {
         request.extensions_mut().insert(ByCookie);
     }
+    let has_credentials = header.is_some() || of_cookie.is_some();
     match route.right {
-        Right::Open => return Ok(()),
-        Right::InPart(_) if !node.config.http_needs_login() => return Ok(()),
-        Right::InPart(_) if given.is_none() || node.must_be_ready().is_err() => {
+        Right::Open => return Ok(None),
+        Right::InPart(_) if !node.config.http_needs_login() => return Ok(None),
+        Right::InPart(_) if !has_credentials || node.must_be_ready().is_err() => {
             request.extensions_mut().insert(Unauthenticated);
-            return Ok(());
+            return Ok(None);
         }
         _ => {}
     }
-    let user = identify(node, &context.logins, given, peer.address.ip()).await;
-    if !has_header && user.as_ref().is_err_and(|problem| problem.status == 401) {
-        context.cookies.end(request.headers());
-    }
+    let host = peer.address.ip();
+    let login = match of_cookie {
+        Some(login) => continue_session(context, request.headers(), login, host).await?,
+        None => {
+            let header = header.map(|header| Secret::new(header.as_bytes()));
+            identify(node, &context.logins, header, host).await?
+        }
+    };
     let session = UserSession {
-        user: user?,
+        user: login
+            .as_ref()
+            .map(|it| Identity::new(it.user.principal.clone(), host)),
+        login: login.clone().map(KeptLogin::new),
         action: format!("{} {}", request.method(), request.uri().path()).into(),
         node: Arc::clone(node),
     };
@@ -158,5 +183,34 @@ async fn authenticate(context: &Context, peer: &Peer, request: &mut Request) -> 
         session.must_be_allowed(operation, ResourceType::Cluster, CLUSTER)?;
     }
     request.extensions_mut().insert(session);
-    Ok(())
+    Ok(login)
+}
+
+/// Returns the login of a console session, and ends the session if that is no longer valid.
+async fn continue_session(
+    context: &Context,
+    headers: &HeaderMap,
+    login: Arc<Login>,
+    host: IpAddr,
+) -> Answer<Option<Arc<Login>>> {
+    context.node.must_be_ready()?;
+    let checked = match login.must_not_be_revoked() {
+        Err(problem) => Err(problem),
+        Ok(()) if login.is_due() == Some(false) => return Ok(Some(login)),
+        Ok(()) => {
+            identify(
+                &context.node,
+                &context.logins,
+                Some(login.header.clone()),
+                host,
+            )
+            .await
+        }
+    };
+    match &checked {
+        Ok(Some(login)) => context.cookies.renew(headers, login),
+        Err(problem) if problem.status == 401 => drop(context.cookies.end(headers)),
+        _ => {}
+    }
+    checked
 }

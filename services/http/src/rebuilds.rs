@@ -128,7 +128,7 @@ impl Rebuild {
                     .within(memory_bytes)
                     .watched_by(is_wanted),
             );
-            node.must_be_ready()?;
+            node.must_last()?;
             Ok((cluster, outcome?))
         });
         let (cluster, result) = done.await?;

@@ -13,6 +13,7 @@ use ottla_client::cluster::Cluster;
 use ottla_security::acl::{Operation, ResourceType};
 use ottla_security::{Identity, Principal};
 
+use crate::login::KeptLogin;
 use crate::problem::{Answer, Problem};
 use crate::state::{CLIENT_ID, Node, TIMEOUT, run_blocking};
 
@@ -21,6 +22,7 @@ pub(crate) struct UserSession {
     pub(crate) node: Arc<Node>,
     /// The authenticated user. `None` on a broker that does not distinguish users.
     pub(crate) user: Option<Identity>,
+    pub(crate) login: Option<Arc<KeptLogin>>,
     /// The method and the path of the request, for the audit log.
     pub(crate) action: Arc<str>,
 }
@@ -54,6 +56,15 @@ impl UserSession {
     /// Returns the principal that owns this session's consumers and idempotency keys.
     pub(crate) fn principal(&self) -> Option<Principal> {
         self.user.as_ref().map(|user| user.principal.clone())
+    }
+
+    /// Fails if the broker is stopping or the user's login has ended. Work that outlasts its
+    /// request calls it regularly, on a blocking thread.
+    pub(crate) fn must_last(&self) -> Answer<()> {
+        self.must_be_ready()?;
+        self.login
+            .as_ref()
+            .map_or(Ok(()), |login| login.must_last(self))
     }
 
     /// Authorizes access to data that is read directly from the broker, where no Kafka request

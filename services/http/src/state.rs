@@ -175,7 +175,9 @@ impl Node {
 
     fn own_access(&self) -> Answer<Access> {
         let broker = self.broker()?;
-        Ok(broker.certificates.inter_broker_access(&self.config))
+        Ok(broker
+            .certificates
+            .inter_broker_access(&self.config, &broker.metadata.image()))
     }
 
     fn connect_with(&self, access: Access, client_id: &str, timeout: Duration) -> Answer<Cluster> {

@@ -18,7 +18,9 @@ mod tests;
 pub use linux::*;
 #[cfg(not(all(target_os = "linux", not(feature = "portable"))))]
 pub use portable::*;
-pub use posix::{hostname, physical_memory_bytes, raise_open_files_limit, try_lock_description};
+pub use posix::{
+    host_name_of, hostname, physical_memory_bytes, raise_open_files_limit, try_lock_description,
+};
 
 /// What is known about the file system of a folder.
 #[derive(Clone, Copy, Debug, Default)]

@@ -190,6 +190,12 @@ pub fn set_thread_niceness(niceness: i32) -> io::Result<()> {
     Ok(rustix::process::setpriority_process(None, niceness)?)
 }
 
+/// Creates a file in memory, which a library can open as `/proc/self/fd/NUMBER`.
+pub fn memory_file() -> io::Result<OwnedFd> {
+    let flags = rustix::fs::MemfdFlags::CLOEXEC;
+    Ok(rustix::fs::memfd_create("ottla", flags)?)
+}
+
 /// Returns a file of `/proc` or of a cgroup, or an empty string if it cannot be read.
 pub fn kernel_file(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_default()

@@ -4,7 +4,7 @@
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::num::NonZeroU64;
 use std::ops::Range;
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::{SocketAddr, UnixStream};
 use std::path::Path;
 use std::time::Duration;
@@ -116,6 +116,10 @@ pub fn abstract_socket_address(_name: &[u8]) -> io::Result<SocketAddr> {
 
 /// POSIX can only change the priority of the whole process.
 pub fn set_thread_niceness(_niceness: i32) -> io::Result<()> {
+    Err(ErrorKind::Unsupported.into())
+}
+
+pub fn memory_file() -> io::Result<OwnedFd> {
     Err(ErrorKind::Unsupported.into())
 }
 

@@ -2,7 +2,9 @@
 
 #![allow(unsafe_code)]
 
+use std::ffi::CStr;
 use std::io;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsRawFd as _, BorrowedFd};
 
 use rustix::process::{Resource, getrlimit, setrlimit};
@@ -13,6 +15,28 @@ const OPEN_FILES_WITHOUT_HARD_LIMIT: u64 = 10_240;
 pub fn hostname() -> String {
     let names = rustix::system::uname();
     names.nodename().to_string_lossy().into_owned()
+}
+
+/// Returns the name that the resolver has for an address. This may wait for a DNS server.
+pub fn host_name_of(address: IpAddr) -> Option<String> {
+    let address = rustix::net::SocketAddrAny::from(SocketAddr::new(address, 0));
+    let mut name = [0u8; 1025];
+    // SAFETY: the address and the buffer have the given lengths, and no service name is requested.
+    let failure = unsafe {
+        libc::getnameinfo(
+            address.as_ptr().cast(),
+            address.addr_len(),
+            name.as_mut_ptr().cast(),
+            name.len() as libc::socklen_t,
+            std::ptr::null_mut(),
+            0,
+            libc::NI_NAMEREQD,
+        )
+    };
+    let name = CStr::from_bytes_until_nul(&name)
+        .ok()
+        .filter(|_| failure == 0)?;
+    Some(name.to_str().ok()?.to_owned())
 }
 
 pub fn physical_memory_bytes() -> Option<u64> {

@@ -5,7 +5,7 @@
 
 use crate::process::{cache, is_installed};
 use std::io::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// A prerequisite that a test has of the machine.
@@ -112,6 +112,10 @@ pub const PROTO_IMPORTS: Need = Need {
             &["-o/dev/null", "google/protobuf/timestamp.proto"],
         )
     },
+};
+pub const KERBEROS: Need = Need {
+    if_missing: "MIT Kerberos is not installed (scripts/setup --all, as root)",
+    is_met: || is_installed("kinit") && Path::new("/usr/sbin/kadmin.local").exists(),
 };
 pub const FAKETIME: Need = Need {
     if_missing: "libfaketime is not installed (scripts/setup --all, as root)",

@@ -15,7 +15,8 @@ const TOP_FOLDERS: &[&str] = &[
 /// For each crate folder, the workspace crates that it may depend on.
 const ARROWS: &[(&str, &[&str])] = &[
     ("protocol", &[]),
-    ("libs/security", &[]),
+    ("libs/gssapi", &["ottla-os"]),
+    ("libs/security", &["ottla-gssapi"]),
     ("libs/net", &[]),
     ("libs/platform", &[]),
     (
@@ -494,6 +495,7 @@ pub(crate) const NAMES: &[NameRule] = &[
         home: &[
             "storage/src/disk/mmap.rs",
             "storage/os/",
+            "libs/gssapi/src/library.rs",
             "storage/rocksdb-sys/src/bindings.rs",
         ],
         reason: "mapped memory, system calls and bindings are the only unsafe code",

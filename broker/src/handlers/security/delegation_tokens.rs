@@ -18,6 +18,7 @@ use ottla_protocol::messages::{
     DescribeDelegationTokenResponse, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
     RenewDelegationTokenRequest, RenewDelegationTokenResponse, StrBytes,
 };
+use ottla_protocol::private_tags::AS_OWNER_TAG;
 use ottla_security::credential::{DelegationToken, token_hmac};
 use ottla_security::{Principal, Secret};
 use rand::Rng as _;
@@ -152,7 +153,7 @@ pub fn renew(
         request.renew_period_ms,
         cluster.config.tokens.expiry_time_ms,
     );
-    end_after(ctx, &request.hmac, period_ms).map(|(code, expiry_ms)| {
+    end_after(ctx, &request.hmac, period_ms, false).map(|(code, expiry_ms)| {
         RenewDelegationTokenResponse::default()
             .with_error_code(code.0)
             .with_expiry_timestamp_ms(expiry_ms)
@@ -164,15 +165,22 @@ pub fn expire(
     ctx: &RequestContext<'_>,
     request: ExpireDelegationTokenRequest,
 ) -> Reply<ExpireDelegationTokenResponse> {
-    end_after(ctx, &request.hmac, request.expiry_time_period_ms).map(|(code, expiry_ms)| {
+    // Another period could prolong the token, which only its owner and renewers may do.
+    let period_ms = request.expiry_time_period_ms;
+    let as_owner = period_ms < 0 && request.unknown_tagged_fields.contains_key(&AS_OWNER_TAG);
+    end_after(ctx, &request.hmac, period_ms, as_owner).map(|(code, expiry_ms)| {
         ExpireDelegationTokenResponse::default()
             .with_error_code(code.0)
             .with_expiry_timestamp_ms(expiry_ms)
     })
 }
 
-fn end_after(ctx: &RequestContext<'_>, hmac: &[u8], period_ms: i64) -> Reply<(ErrorCode, i64)> {
-    let by = ctx.client.identity().principal.clone();
+fn end_after(
+    ctx: &RequestContext<'_>,
+    hmac: &[u8],
+    period_ms: i64,
+    as_owner: bool,
+) -> Reply<(ErrorCode, i64)> {
     let found = secret_key(ctx).and_then(|key| {
         let image = ctx.broker.metadata.image();
         let given = Secret::new(hmac);
@@ -180,15 +188,20 @@ fn end_after(ctx: &RequestContext<'_>, hmac: &[u8], period_ms: i64) -> Reply<(Er
         let kept_ms = ctx.broker.config.tokens.expiry_check_interval_ms;
         let oldest_ms = ctx.broker.clock.wall_ms().saturating_sub(kept_ms);
         let tokens = image.credentials.tokens.iter();
-        let mut ids = tokens.filter_map(|(id, token)| (token.expiry_ms >= oldest_ms).then_some(id));
+        let mut tokens = tokens.filter(|(_, token)| token.expiry_ms >= oldest_ms);
         // Compare the lengths first, because comparing secrets hashes everything that the client
         // sent.
         let is_given = |own: Secret| own.expose().len() == hmac.len() && own == given;
-        let id = ids.find(|id| is_given(token_hmac(key, id))).cloned();
-        id.ok_or(ErrorCode::DELEGATION_TOKEN_NOT_FOUND)
+        let found = tokens.find(|(id, _)| is_given(token_hmac(key, id)));
+        let (id, token) = found.ok_or(ErrorCode::DELEGATION_TOKEN_NOT_FOUND)?;
+        let by = match as_owner {
+            true => token.owner.clone(),
+            false => ctx.client.identity().principal.clone(),
+        };
+        Ok((Arc::clone(id), by))
     });
     match found {
-        Ok(id) => submit_one(ctx, SecurityChange::ExpireToken { id, by, period_ms }),
+        Ok((id, by)) => submit_one(ctx, SecurityChange::ExpireToken { id, by, period_ms }),
         Err(code) => Reply::Now((code, NO_TIME)),
     }
 }

@@ -57,6 +57,29 @@ fn listeners_that_are_changed_at_run_time_are_reported() {
 }
 
 #[test]
+fn a_stored_setting_that_would_change_logins_is_reported() {
+    let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let test = TestBroker::with_disks(1, &[("authorizer.class.name", authorizer)]);
+    let stored = |key: &str| {
+        let mut image = (*test.replicas.metadata.image()).clone();
+        let record = MetadataRecord::Config {
+            resource: ConfigResource::Broker(test.broker.node_id),
+            name: key.into(),
+            value: Some("com.example.Names".into()),
+        };
+        image.apply(&record);
+        test.replicas.metadata.publish(Arc::new(image));
+        found(&test)
+    };
+    assert_eq!(
+        stored("listener.name.unused.principal.builder.class"),
+        [""; 0]
+    );
+    let key = "listener.name.plaintext.principal.builder.class";
+    assert_eq!(stored(key), [format!("login_settings_ignored: {key}")]);
+}
+
+#[test]
 fn a_disk_that_keeps_a_probe_for_too_long_is_reported_as_hung() {
     let test = TestBroker::new();
     let dir = test.replicas.log_dirs.iter().next().unwrap();

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use ottla_protocol::messages as api;
+use ottla_protocol::private_tags::AS_OWNER_TAG;
 use ottla_protocol::private_tags::KEYS_TAG;
 use ottla_security::acl::{self, CLUSTER, Operation, PatternType, Permission};
 
@@ -327,6 +328,20 @@ pub(super) fn alter_users(
                 .with_error_message(Some(right.message()))
         });
         api::AlterUserScramCredentialsResponse::default().with_results(results.collect())
+    })
+}
+
+/// Only an administrator may expire a token in the name of its owner.
+pub(super) fn expire_token(
+    requester: &Requester,
+    [alter]: [Right; 1],
+    request: &mut api::ExpireDelegationTokenRequest,
+) -> GuardOutcome<api::ExpireDelegationTokenResponse> {
+    let action = || "expire the delegation token of another user".to_owned();
+    let is_refused = request.unknown_tagged_fields.contains_key(&AS_OWNER_TAG)
+        && !requester.may_do(alter, CLUSTER, action);
+    GuardOutcome::unless(is_refused.then(|| alter.error()), |code| {
+        api::ExpireDelegationTokenResponse::default().with_error_code(code)
     })
 }
 

@@ -77,6 +77,8 @@ pub(crate) enum Readable {
     Everything,
     Nothing,
     ByTopic,
+    /// The sender compares replicas. It has CLUSTER_ACTION, but is no follower.
+    ForComparison,
 }
 
 /// Authorizes a Fetch request. An unauthorized client that claims to be a replica is treated as a
@@ -99,7 +101,10 @@ pub(crate) fn fetch(
         return Readable::ByTopic;
     }
     if requester.may(replicate, CLUSTER) {
-        return Readable::Everything;
+        return match request.replica_id.0 {
+            0.. => Readable::Everything,
+            _ => Readable::ForComparison,
+        };
     }
     request.replica_id.0 = -1;
     request.session_id = 0;
@@ -129,13 +134,20 @@ pub(crate) fn unreadable(
     readable: Readable,
     plan: &Plan,
 ) -> Vec<(usize, ErrorCode)> {
-    let [read, _] = FETCH;
+    let [read, replicate] = FETCH;
     if plan.has_session() && !plan.incremental {
         requester
             .broker
             .sessions
             .claim(plan.session_id, &requester.who.principal);
     }
+    let may_compare = |topic: &TopicKey| match topic {
+        TopicKey::Name(name) => requester.has_or_replaces(read, name, replicate),
+        TopicKey::Id(id) => {
+            let named = requester.broker.views.by_id(&requester.image, *id);
+            named.is_some_and(|it| requester.has_or_replaces(read, it.name(), replicate))
+        }
+    };
     let refusals = plan
         .targets
         .chunk_by(|a, b| a.topic == b.topic)
@@ -143,7 +155,10 @@ pub(crate) fn unreadable(
             let refusal = match readable {
                 Readable::Everything => None,
                 Readable::Nothing => Some(read.error()),
-                Readable::ByTopic => requester.refusal_by_key(read, &same[0].topic),
+                Readable::ForComparison if may_compare(&same[0].topic) => None,
+                Readable::ByTopic | Readable::ForComparison => {
+                    requester.refusal_by_key(read, &same[0].topic)
+                }
             };
             std::iter::repeat_n(refusal, same.len())
         });
@@ -234,9 +249,6 @@ fn state(requester: &Requester, as_broker: Right, query: &PartitionQuery) -> Opt
         Query::State(..) | Query::Snapshots | Query::KeySearch(_) => (read, topic),
         Query::TakeSnapshot(_) | Query::DeleteSnapshots => (alter, topic),
     };
-    // Brokers may run every read-only state query, because they build views and may fetch every
-    // record anyway.
-    let is_broker = right != alter && requester.has(as_broker, CLUSTER);
     let verb = match query.ask {
         Query::TakeSnapshot(_) => "take a snapshot of",
         Query::DeleteSnapshots => "delete the snapshots of",
@@ -244,7 +256,11 @@ fn state(requester: &Requester, as_broker: Right, query: &PartitionQuery) -> Opt
         Query::KeySearch(_) => "search for a key in the files of",
         _ => "query the state of",
     };
-    let is_allowed = is_broker || requester.has(right, name);
+    // Brokers may run every read-only state query, because they build views.
+    let is_allowed = match right == alter {
+        true => requester.has(right, name),
+        false => requester.has_or_replaces(right, name, as_broker),
+    };
     requester.record_action(right, name, is_allowed, || {
         format!("{verb} topic {}", bounded(name))
     });

@@ -104,7 +104,7 @@ table! {
     CreateDelegationTokenRequest [CreateTokens User] cluster::create_token;
     // The delegation token itself lists the principals that may renew or expire it.
     RenewDelegationTokenRequest [] allow_all;
-    ExpireDelegationTokenRequest [] allow_all;
+    ExpireDelegationTokenRequest [Alter Cluster] cluster::expire_token;
     DescribeDelegationTokenRequest [Describe DelegationToken, DescribeTokens User]
         cluster::describe_tokens;
     DeleteGroupsRequest [Delete Group] groups::delete;

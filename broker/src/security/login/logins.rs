@@ -9,6 +9,7 @@ use ottla_config::memory::Budget;
 use ottla_config::{Config, ListenerName};
 use ottla_security::sasl::{BearerRules, KeySet, Offer, TokenCredentials, Why};
 
+use super::revocations::Revocations;
 use crate::observe::log_rate_limiter::LogRateLimiter;
 use crate::request::memory_budget::MemoryBudget;
 
@@ -26,6 +27,7 @@ pub struct Logins {
     pub keys: BTreeMap<ListenerName, Arc<SigningKeys>>,
     pub memory: Arc<MemoryBudget>,
     pub failures: LogRateLimiter,
+    pub(crate) revocations: Arc<Revocations>,
     pub(super) tokens: Option<TokenCredentials>,
 }
 
@@ -37,6 +39,13 @@ impl Logins {
                 "no user can log in over HTTP, because every SASL listener also requires a client \
                  certificate; use only https:// listeners for HTTP, and set \
                  listener.name.https.ssl.client.auth=required"
+            );
+        }
+        for listener in config.sasl.with_unsigned_tokens() {
+            tracing::warn!(
+                %listener,
+                "anybody can log in as any user, because ottla.sasl.allow.unsigned.tokens is set; \
+                 use it only for tests"
             );
         }
         let keys = offers(config).filter_map(|(listener, offer)| {
@@ -51,6 +60,7 @@ impl Logins {
             keys: keys.collect(),
             memory: MemoryBudget::new(config.memory.bytes_for(Budget::LOGINS) as u64),
             failures: LogRateLimiter::default(),
+            revocations: Arc::default(),
             tokens: config.tokens.secret_key.clone().map(TokenCredentials::new),
         }
     }

@@ -1,8 +1,11 @@
-//! `kafka-configs`, for topics, groups and brokers.
+//! `kafka-configs`: its arguments, and the configuration of topics, groups and brokers.
 
+mod clients;
+
+use std::ffi::OsString;
 use std::path::PathBuf;
 
-use clap::{ArgGroup, Args};
+use clap::{ArgAction, ArgGroup, Args};
 use ottla_client::cluster::Cluster;
 use ottla_client::configuration::{Changed, Resource, change};
 use ottla_client::values::key_value;
@@ -29,8 +32,8 @@ const SOURCES: [&str; 9] = [
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("action").required(true)))]
-#[command(group(ArgGroup::new("entity").required(true)))]
-#[command(group(ArgGroup::new("name")))]
+#[command(group(ArgGroup::new("entity").required(true).multiple(true)))]
+#[command(group(ArgGroup::new("name").multiple(true)))]
 #[command(group(ArgGroup::new("changes").multiple(true).conflicts_with("describe")))]
 pub(super) struct ConfigsArgs {
     #[command(flatten)]
@@ -44,15 +47,16 @@ pub(super) struct ConfigsArgs {
     /// Show every key
     #[arg(long)]
     all: bool,
-    /// The entity type: topics, groups or brokers
+    /// The entity type: topics, groups, brokers, users, clients or ips; users and clients can be
+    /// combined
     #[arg(long, group = "entity")]
-    entity_type: Option<String>,
-    /// Name of the topic or group, or id of the broker
+    entity_type: Vec<String>,
+    /// The name, id or address of the entity, once for each type
     #[arg(long, group = "name")]
-    entity_name: Option<String>,
-    /// The cluster-wide default for brokers
-    #[arg(long, group = "name")]
-    entity_default: bool,
+    entity_name: Vec<String>,
+    /// The default for all brokers, users, clients or ips, instead of a name
+    #[arg(long, group = "name", action = ArgAction::Count)]
+    entity_default: u8,
     /// Short for --entity-type topics --entity-name TOPIC
     #[arg(long, groups = ["entity", "name"])]
     topic: Option<String>,
@@ -65,6 +69,24 @@ pub(super) struct ConfigsArgs {
     /// Short for --entity-type brokers --entity-default
     #[arg(long, groups = ["entity", "name"])]
     broker_defaults: bool,
+    /// Short for --entity-type users --entity-name USER
+    #[arg(long, groups = ["entity", "name"])]
+    user: Option<String>,
+    /// Short for --entity-type users --entity-default
+    #[arg(long, groups = ["entity", "name"])]
+    user_defaults: bool,
+    /// Short for --entity-type clients --entity-name CLIENT
+    #[arg(long, groups = ["entity", "name"])]
+    client: Option<String>,
+    /// Short for --entity-type clients --entity-default
+    #[arg(long, groups = ["entity", "name"])]
+    client_defaults: bool,
+    /// Short for --entity-type ips --entity-name IP
+    #[arg(long, groups = ["entity", "name"])]
+    ip: Option<String>,
+    /// Short for --entity-type ips --entity-default
+    #[arg(long, groups = ["entity", "name"])]
+    ip_defaults: bool,
     /// Keys to set: a=1,b=[x,y]
     #[arg(long, group = "changes")]
     add_config: Option<String>,
@@ -76,24 +98,85 @@ pub(super) struct ConfigsArgs {
     delete_config: Vec<String>,
 }
 
-pub(super) fn run(args: &ConfigsArgs) -> Outcome {
-    let entity_type = match args.entity_type.as_deref() {
-        None if args.topic.is_some() => "topics",
-        None if args.group.is_some() => "groups",
-        None => "brokers",
-        Some(named @ ("topics" | "groups")) if args.entity_default => {
-            return Err(unsupported(&format!("--entity-default for {named}")));
-        }
-        Some(named @ ("topics" | "groups" | "brokers")) => named,
-        Some(other) => return Err(unsupported(&format!("--entity-type {other}"))),
+/// One entity type of a command.
+#[derive(Clone, Copy)]
+struct Selected<'a> {
+    entity_type: &'a str,
+    /// The empty name is the default entity, and `None` is every entity.
+    name: Option<&'a str>,
+}
+
+/// Pairs the entity types with their names. `words` is the command line, because the order of
+/// `--entity-name` and `--entity-default` matters.
+fn selected<'a>(args: &'a ConfigsArgs, words: &[OsString]) -> Outcome<Vec<Selected<'a>>> {
+    let mut given = args.entity_name.iter().map(String::as_str);
+    let mut names = words
+        .iter()
+        .filter_map(|word| match word.to_str()?.split('=').next()? {
+            "--entity-default" => Some(""),
+            "--entity-name" => given.next(),
+            _ => None,
+        });
+    let long = args.entity_type.iter().map(|entity_type| Selected {
+        entity_type,
+        name: names.next(),
+    });
+    let mut all = Vec::from_iter(long);
+    let short = [
+        ("topics", &args.topic, false),
+        ("groups", &args.group, false),
+        ("brokers", &args.broker, args.broker_defaults),
+        ("clients", &args.client, args.client_defaults),
+        ("users", &args.user, args.user_defaults),
+        ("ips", &args.ip, args.ip_defaults),
+    ];
+    for (entity_type, name, is_default) in short {
+        let names = name.as_deref().into_iter().chain(is_default.then_some(""));
+        all.extend(names.map(|name| Selected {
+            entity_type,
+            name: Some(name),
+        }));
+    }
+    let mut all_names = args
+        .entity_name
+        .iter()
+        .chain(short.iter().flat_map(|one| one.1));
+    let is_of_clients = |one: &Selected<'_>| clients::TYPES.contains(&one.entity_type);
+    let what = if all_names.any(String::is_empty) {
+        "a name must not be empty; --entity-default selects the default"
+    } else if args.entity_name.len() + usize::from(args.entity_default) > args.entity_type.len() {
+        "each --entity-name and --entity-default needs an --entity-type"
+    } else if args.alter && all.iter().any(|one| one.name.is_none()) {
+        "--alter needs --entity-name or --entity-default for each --entity-type"
+    } else if all.len() > 1 && !all.iter().all(is_of_clients) {
+        "only the entity types users and clients can be combined"
+    } else {
+        return Ok(all);
     };
-    let name = [&args.entity_name, &args.topic, &args.group, &args.broker]
-        .into_iter()
-        .flatten()
-        .next();
+    Err(Fault::usage(what))
+}
+
+pub(super) fn run(args: &ConfigsArgs, words: &[OsString]) -> Outcome {
+    let selected = selected(args, words)?;
+    let Selected { entity_type, name } = selected[0];
+    let is_of_clients = clients::TYPES.contains(&entity_type);
+    match entity_type {
+        "topics" | "groups" if name == Some("") => {
+            return Err(unsupported(&format!("--entity-default for {entity_type}")));
+        }
+        "topics" | "groups" | "brokers" => {}
+        _ if is_of_clients => {}
+        other => return Err(unsupported(&format!("--entity-type {other}"))),
+    }
     let changed = changed(args)?;
     let (mut cluster, brokers) = args.connect.open()?;
     let cluster = &mut cluster;
+    if is_of_clients {
+        return match args.describe {
+            true => clients::describe(cluster, &selected),
+            false => clients::alter(cluster, &selected, &changed),
+        };
+    }
     let topics = match (entity_type, name) {
         ("topics", None) => topics_like(cluster, ".*", true)?,
         _ => Vec::new(),
@@ -110,6 +193,7 @@ pub(super) fn run(args: &ConfigsArgs) -> Outcome {
             .iter()
             .map(|(name, _)| Resource::Topic(name))
             .collect(),
+        (_, Some("")) => vec![Resource::Cluster],
         (_, Some(id)) => {
             let id = id
                 .parse()
@@ -119,7 +203,6 @@ pub(super) fn run(args: &ConfigsArgs) -> Outcome {
             }
             vec![Resource::Broker(id)]
         }
-        _ if args.entity_default || args.broker_defaults => vec![Resource::Cluster],
         _ => brokers
             .into_iter()
             .map(Resource::Broker)

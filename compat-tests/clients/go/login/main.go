@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/IBM/sarama"
@@ -80,6 +81,18 @@ func withSarama(l login) error {
 	settings.User, settings.Password, settings.TokenProvider = l.user, l.secret, l
 	settings.SCRAMClientGeneratorFunc = func() sarama.SCRAMClient {
 		return &conversation{mechanism: l.ofFranz()}
+	}
+	// The secret of Kerberos is a keytab. GSSAPI-0 is the exchange without Kafka's headers.
+	if strings.HasPrefix(l.mechanism, "GSSAPI") {
+		settings.Mechanism = sarama.SASLTypeGSSAPI
+		settings.GSSAPI = sarama.GSSAPIConfig{
+			AuthType: sarama.KRB5_KEYTAB_AUTH, KeyTabPath: l.secret, Username: l.user,
+			KerberosConfigPath: os.Getenv("KRB5_CONFIG"), ServiceName: "kafka", Realm: "OTTLA.TEST",
+			DisablePAFXFAST: true,
+		}
+	}
+	if l.mechanism == "GSSAPI-0" {
+		settings.Version, config.ApiVersionsRequest = sarama.SASLHandshakeV0, false
 	}
 	client, err := sarama.NewClient(os.Args[2:], config)
 	if err != nil {

@@ -251,6 +251,13 @@ pub(super) const KEYS: &[Key] = &[
     .at_least(1)
     .cluster_wide()
     .sets(|c, v| c.replication.move_rate = v.integer().unsigned_abs()),
+    boolean(
+        "ottla.sasl.allow.unsigned.tokens",
+        "false",
+        "Whether OAUTHBEARER without an identity provider accepts Kafka's unsigned tokens. Anybody \
+         can then log in as any user, so it is only for tests.",
+    )
+    .combined(),
     unset(
         "ottla.sasl.jaas.file",
         KeyType::String,

@@ -56,7 +56,7 @@ pub(super) const KEYS: &[Key] = &[
         "Java class that builds the principal of a connection.",
     )
     .per_broker()
-    .without_effect(why::JAVA),
+    .without_effect(why::LOGIN_CODE),
     text(
         "security.inter.broker.protocol",
         "PLAINTEXT",
@@ -106,42 +106,42 @@ pub(super) const SASL_KEYS: &[Key] = &[
         "Path of Kerberos' kinit command.",
     )
     .per_broker()
-    .without_effect(why::KERBEROS),
+    .without_effect(why::TICKETS),
     long(
         "sasl.kerberos.min.time.before.relogin",
         "60000",
         "Shortest time between two Kerberos logins.",
     )
     .per_broker()
-    .without_effect(why::KERBEROS),
+    .without_effect(why::TICKETS),
     list(
         "sasl.kerberos.principal.to.local.rules",
         "DEFAULT",
         "Rules that turn Kerberos principals into user names.",
     )
     .per_broker()
-    .without_effect(why::KERBEROS),
+    .combined(),
     unset(
         "sasl.kerberos.service.name",
         KeyType::String,
         "Kerberos name that the brokers run under.",
     )
     .per_broker()
-    .without_effect(why::KERBEROS),
+    .combined(),
     double(
         "sasl.kerberos.ticket.renew.jitter",
         "0.05",
         "Random jitter added to a Kerberos ticket's renewal time, as a fraction.",
     )
     .per_broker()
-    .without_effect(why::KERBEROS),
+    .without_effect(why::TICKETS),
     double(
         "sasl.kerberos.ticket.renew.window.factor",
         "0.8",
         "Fraction of a Kerberos ticket's lifetime after which it is renewed.",
     )
     .per_broker()
-    .without_effect(why::KERBEROS),
+    .without_effect(why::TICKETS),
     unset(
         "sasl.login.callback.handler.class",
         KeyType::Class,
@@ -451,7 +451,7 @@ pub(super) const SSL_KEYS: &[Key] = &[
         "Java class that creates TLS engines.",
     )
     .per_broker()
-    .without_effect(why::JAVA),
+    .without_effect(why::LOGIN_CODE),
     password("ssl.key.password", "Password of the private key.")
         .per_broker()
         .combined(),
@@ -512,7 +512,7 @@ pub(super) const SSL_KEYS: &[Key] = &[
         "Algorithm of Java's trust manager factory.",
     )
     .per_broker()
-    .without_effect(why::JAVA),
+    .without_effect(why::LOGIN_CODE),
     password(
         "ssl.truststore.certificates",
         "Certificates that are trusted, in PEM form.",

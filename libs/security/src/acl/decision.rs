@@ -37,6 +37,23 @@ impl Decision<'_> {
             Decision::NoneAllows => false,
         }
     }
+
+    /// Whether somebody has chosen to allow the operation, which the mere lack of ACLs is not.
+    pub fn is_granted(self) -> bool {
+        self.is_allowed() && !matches!(self, Decision::NoAcl { .. })
+    }
+
+    /// Whether an ACL denies the operation.
+    pub fn is_denied(self) -> bool {
+        matches!(self, Decision::By(acl) if acl.permission == Permission::Deny)
+    }
+}
+
+impl Acls {
+    pub fn denies_anything_to(&self, identity: &Identity) -> bool {
+        let mut denials = self.iter().filter(|acl| acl.permission == Permission::Deny);
+        denials.any(|acl| acl.applies_to(identity, acl.operation))
+    }
 }
 
 impl Policy {

@@ -1,12 +1,26 @@
 //! The client side of one SASL authentication.
 
+use super::kerberos::Initiated;
 use super::{Login, Mechanism, scram};
 use crate::Secret;
 use crate::credential::{ITERATIONS, ScramMechanism};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct ClientAuthError(&'static str);
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{text}")]
+pub struct ClientAuthError {
+    pub(super) text: String,
+    /// Whether a later attempt may succeed without any change.
+    pub is_transient: bool,
+}
+
+impl From<&str> for ClientAuthError {
+    fn from(text: &str) -> ClientAuthError {
+        ClientAuthError {
+            text: text.to_owned(),
+            is_transient: false,
+        }
+    }
+}
 
 pub struct Attempt(Awaiting);
 
@@ -14,6 +28,7 @@ enum Awaiting {
     EmptyResponse,
     Salt(ClientFirst),
     Signature(Secret),
+    Kerberos(Initiated),
 }
 
 struct ClientFirst {
@@ -25,8 +40,9 @@ struct ClientFirst {
 
 impl Attempt {
     /// Starts an authentication and returns the first message. For OAUTHBEARER, the secret of
-    /// `login` is the token.
-    pub fn begin(login: &Login) -> Result<(Attempt, Vec<u8>), ClientAuthError> {
+    /// `login` is the token. `host` is the server's, or `None` if a node connects to itself. With
+    /// Kerberos, this may wait a few seconds for the KDC.
+    pub fn begin(login: &Login, host: Option<&str>) -> Result<(Attempt, Vec<u8>), ClientAuthError> {
         let user = login.user.as_bytes();
         let secret = login.secret.expose();
         let (awaits, message) = match login.mechanism {
@@ -34,6 +50,14 @@ impl Attempt {
                 Awaiting::EmptyResponse,
                 [b"\0", user, b"\0", secret].concat(),
             ),
+            Mechanism::Gssapi => {
+                let kerberos = login
+                    .kerberos
+                    .as_ref()
+                    .ok_or("no Kerberos credentials are set")?;
+                let (initiated, token) = kerberos.begin(host)?;
+                (Awaiting::Kerberos(initiated), token)
+            }
             Mechanism::OauthBearer => {
                 let mut message = [b"n,,\x01auth=Bearer ", secret, b"\x01"].concat();
                 for (name, value) in &login.extensions {
@@ -43,9 +67,7 @@ impl Attempt {
                 (Awaiting::EmptyResponse, message)
             }
             Mechanism::Scram(mechanism) => {
-                let nonce = scram::nonce().ok_or(ClientAuthError(
-                    "the system's random number generator failed",
-                ))?;
+                let nonce = scram::nonce().ok_or("the system's random number generator failed")?;
                 let token = if login.by_token {
                     ",tokenauth=true"
                 } else {
@@ -71,13 +93,20 @@ impl Attempt {
     /// Processes the server's message. Returns the next message to send, or `None` if
     /// authentication is complete.
     pub fn step(&mut self, answer: &[u8]) -> Result<Option<Vec<u8>>, ClientAuthError> {
-        match &self.0 {
+        match &mut self.0 {
+            Awaiting::Kerberos(initiated) => {
+                let (message, is_last) = initiated.step(answer)?;
+                if is_last {
+                    self.0 = Awaiting::EmptyResponse;
+                }
+                Ok(Some(message))
+            }
             Awaiting::EmptyResponse if answer.is_empty() => Ok(None),
-            Awaiting::EmptyResponse => Err(ClientAuthError(
+            Awaiting::EmptyResponse => Err(ClientAuthError::from(
                 "the server does not accept the credentials",
             )),
             Awaiting::Salt(first) => {
-                let unsound = ClientAuthError(
+                let unsound = ClientAuthError::from(
                     "the server sent an invalid SCRAM nonce, salt or iteration count",
                 );
                 let (message, signature) = first.prove(answer).ok_or(unsound)?;
@@ -85,7 +114,7 @@ impl Attempt {
                 Ok(Some(message.into_bytes()))
             }
             Awaiting::Signature(expected) if *expected == Secret::new(answer) => Ok(None),
-            Awaiting::Signature(_) => Err(ClientAuthError(
+            Awaiting::Signature(_) => Err(ClientAuthError::from(
                 "the server's SCRAM signature is wrong: the server does not know the password",
             )),
         }

@@ -1,8 +1,9 @@
 //! The server side of one SASL authentication. An unknown user goes through the same steps as a
 //! known one, and is rejected at the same point as a wrong password.
 
+use super::kerberos::Accepted;
 use super::{Known, Mechanism, scram};
-use crate::credential::ScramMechanism;
+use crate::credential::{CredentialId, ScramMechanism};
 use crate::{Principal, Secret};
 
 /// The maximum size of a PLAIN or SCRAM message. SCRAM's first message is kept in memory until the
@@ -19,14 +20,17 @@ pub struct User {
     pub by_token: bool,
     /// When the token expires, by the wall clock.
     pub until_ms: Option<i64>,
+    /// The stored credential whose deletion ends this login.
+    pub credential: Option<CredentialId>,
 }
 
 impl User {
-    pub(super) fn named(name: &str) -> User {
+    pub fn named(name: &str) -> User {
         User {
             principal: Principal::user(name),
             by_token: false,
             until_ms: None,
+            credential: None,
         }
     }
 }
@@ -52,22 +56,27 @@ pub enum Why {
     UnknownKey,
     #[error("the token {0}")]
     Token(&'static str),
+    #[error("{0}")]
+    Kerberos(&'static str),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{why}")]
+#[error("{why}{}", detail.as_ref().map_or_else(String::new, |it| format!(" ({it})")))]
 pub struct Refusal {
     /// The principal that the client claimed, or anonymous if it gave no name.
     pub claimed: Principal,
     pub why: Why,
+    /// More about the cause, which is for the log and not for the client.
+    pub detail: Option<String>,
 }
 
 impl Why {
-    fn of(self, name: &str) -> Refusal {
+    pub fn of(self, name: &str) -> Refusal {
         let name: String = name.chars().take(CLAIM_CHARS_MAX).collect();
         Refusal {
             claimed: Principal::user(&name),
             why: self,
+            detail: None,
         }
     }
 }
@@ -77,6 +86,7 @@ impl From<Why> for Refusal {
         Refusal {
             claimed: Principal::anonymous(),
             why,
+            detail: None,
         }
     }
 }
@@ -84,6 +94,7 @@ impl From<Why> for Refusal {
 pub struct Exchange {
     pub mechanism: Mechanism,
     challenged: Option<Challenged>,
+    accepted: Option<Accepted>,
 }
 
 impl Exchange {
@@ -91,21 +102,26 @@ impl Exchange {
         Exchange {
             mechanism,
             challenged: None,
+            accepted: None,
         }
     }
 
     pub fn step(&mut self, message: &[u8], known: &Known<'_>) -> Result<Step, Refusal> {
-        let message = std::str::from_utf8(message).map_err(|_| Why::Malformed)?;
+        let text = || std::str::from_utf8(message).map_err(|_| Why::Malformed);
         let (answer, user) = match (self.mechanism, self.challenged.take()) {
-            (Mechanism::OauthBearer, _) => (String::new(), Some(bearer(message, known)?)),
+            (Mechanism::Gssapi, _) => {
+                let server = known.offer.kerberos.as_ref().ok_or(Why::Malformed)?;
+                return server.step(&mut self.accepted, message);
+            }
+            (Mechanism::OauthBearer, _) => (String::new(), Some(bearer(text()?, known)?)),
             _ if message.len() > MESSAGE_BYTES_MAX => return Err(Why::Malformed.into()),
-            (Mechanism::Plain, _) => (String::new(), Some(plain(message, known)?)),
+            (Mechanism::Plain, _) => (String::new(), Some(plain(text()?, known)?)),
             (Mechanism::Scram(mechanism), None) => {
-                let challenged = Challenged::by(mechanism, message, known)?;
+                let challenged = Challenged::by(mechanism, text()?, known)?;
                 (self.challenged.insert(challenged).challenge.clone(), None)
             }
             (Mechanism::Scram(mechanism), Some(challenged)) => {
-                let proven = challenged.verify(mechanism, message, known);
+                let proven = challenged.verify(mechanism, text()?, known);
                 let (answer, user) = proven.ok_or_else(|| Why::Credentials.of(&challenged.name))?;
                 (answer, Some(user))
             }

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use super::{Mechanism, Place};
+use super::{KerberosLogin, Mechanism, Place, UnsignedClaims};
 use crate::Secret;
 use crate::jaas::{self, Module};
 
-const JAAS: &str = "sasl.jaas.config";
+pub(super) const JAAS: &str = "sasl.jaas.config";
 
 /// Kafka's standard classes whose functionality is built in, by the key that may name them.
 const CLASSES: &[(&str, &[&str])] = &[
@@ -19,6 +19,8 @@ const CLASSES: &[(&str, &[&str])] = &[
             "PlainServerCallbackHandler",
             "ScramServerCallbackHandler",
             "OAuthBearerValidatorCallbackHandler",
+            "OAuthBearerUnsecuredValidatorCallbackHandler",
+            "SaslServerCallbackHandler",
         ],
     ),
     (
@@ -26,15 +28,23 @@ const CLASSES: &[(&str, &[&str])] = &[
         &[
             "SaslClientCallbackHandler",
             "OAuthBearerSaslClientCallbackHandler",
+            "KerberosClientCallbackHandler",
         ],
     ),
     (
         "sasl.login.callback.handler.class",
-        &["OAuthBearerLoginCallbackHandler"],
+        &[
+            "OAuthBearerLoginCallbackHandler",
+            "OAuthBearerUnsecuredLoginCallbackHandler",
+        ],
     ),
     (
         "sasl.login.class",
-        &["DefaultLogin", "OAuthBearerRefreshingLogin"],
+        &[
+            "DefaultLogin",
+            "OAuthBearerRefreshingLogin",
+            "KerberosLogin",
+        ],
     ),
     (
         "sasl.oauthbearer.jwt.validator.class",
@@ -97,8 +107,16 @@ pub fn check_classes(get: Lookup<'_>) -> Result<(), SettingError> {
 pub struct TokenSource {
     pub place: Place,
     pub scope: Option<String>,
-    /// The cached token and the time until which it is used, shared by all connections.
-    pub kept: Mutex<Option<(Secret, Instant)>>,
+    /// The cached token, which all connections share.
+    pub kept: Mutex<Option<KeptToken>>,
+}
+
+#[derive(Clone, Debug)]
+pub struct KeptToken {
+    pub token: Secret,
+    pub renew_at: Instant,
+    /// Until then the token is still used if its renewal fails.
+    pub usable_until: Instant,
 }
 
 /// Creates a bearer token for each login, without an identity provider.
@@ -118,6 +136,8 @@ pub struct Login {
     pub by_token: bool,
     pub source: Option<Arc<TokenSource>>,
     pub signer: Option<Arc<dyn TokenSigner>>,
+    pub unsigned: Option<UnsignedClaims>,
+    pub kerberos: Option<KerberosLogin>,
     /// The SASL extensions that are sent with a bearer token (KIP-342).
     pub extensions: BTreeMap<String, String>,
 }
@@ -131,7 +151,16 @@ impl Login {
             by_token: false,
             source: None,
             signer: None,
+            unsigned: None,
+            kerberos: None,
             extensions: BTreeMap::new(),
+        }
+    }
+
+    /// Records that a server has refused this login.
+    pub fn note_refusal(&self) {
+        if let Some(kerberos) = &self.kerberos {
+            kerberos.note_refusal();
         }
     }
 
@@ -162,6 +191,20 @@ impl Login {
                 )
             })
         };
+        let without_password = Login::new(mechanism, "", Secret::default());
+        if mechanism == Mechanism::Gssapi {
+            // Without this check, a forgotten `sasl.mechanism` would log in as another user.
+            let is_other = !module.class.is_empty() && module.class != mechanism.login_module();
+            if is_other || (module.class.is_empty() && get("sasl.username").is_some()) {
+                let why = "is GSSAPI, also by default, but the credentials are not for Kerberos; \
+                     choose PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER";
+                return Err(SettingError::new("sasl.mechanism", why));
+            }
+            return Ok(Login {
+                kerberos: Some(KerberosLogin::new(module, get)),
+                ..without_password
+            });
+        }
         if mechanism != Mechanism::OauthBearer {
             let user = find(&["sasl.username"], "username")?;
             let secret = Secret::new(find(&["sasl.password"], "password")?);
@@ -172,6 +215,15 @@ impl Login {
             });
         }
         let key = "sasl.oauthbearer.token.endpoint.url";
+        if get(key).is_none()
+            && let Some(claims) = UnsignedClaims::of(module)?
+        {
+            return Ok(Login {
+                unsigned: Some(claims),
+                extensions: extensions(module, get)?,
+                ..without_password
+            });
+        }
         let place = Place::of_setting(key, &get(key).unwrap_or_default())?;
         let of_client = |what: &str, option: &str| {
             let java = format!("sasl.oauthbearer.client.credentials.client.{what}");
@@ -202,8 +254,11 @@ impl Login {
 fn extensions(module: &Module, get: Lookup<'_>) -> Result<BTreeMap<String, String>, SettingError> {
     const LIST: &str = "sasl.oauthbearer.extensions";
     let options = module.options.iter();
-    let of_java = options
-        .filter_map(|(name, value)| Some((JAAS, (name.strip_prefix("extension_")?, &**value))));
+    let of_java = options.filter_map(|(name, value)| {
+        let mut prefixes = ["extension_", "unsecuredLoginExtension_"].into_iter();
+        let name = prefixes.find_map(|prefix| name.strip_prefix(prefix))?;
+        Some((JAAS, (name, &**value)))
+    });
     let list = get(LIST).unwrap_or_default();
     let pairs = list.split(',').filter(|pair| !pair.trim().is_empty());
     let listed = pairs.map(|pair| (LIST, pair.split_once('=').unwrap_or((pair, ""))));

@@ -4,9 +4,14 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock, Mutex};
 
-use super::{BearerRules, Exchange, KeySet, Login, Mechanism, User, Why, scram};
+use super::{
+    BearerRules, Exchange, KerberosServer, KeySet, Login, Mechanism, UnsignedRules, User, Why,
+    scram,
+};
 use crate::Secret;
-use crate::credential::{Credentials, ITERATIONS, ScramCredential, ScramMechanism, token_password};
+use crate::credential::{
+    CredentialId, Credentials, ITERATIONS, ScramCredential, ScramMechanism, token_password,
+};
 
 const ITERATIONS_MIN: u32 = *ITERATIONS.start();
 /// The number of real users whose salts form the key from which the fake salts of unknown users are
@@ -21,6 +26,9 @@ pub struct Offer {
     /// Passwords by user.
     pub plain: BTreeMap<String, Secret>,
     pub bearer: Option<BearerRules>,
+    /// Set instead of `bearer` if the listener accepts tokens without a signature.
+    pub unsigned: Option<UnsignedRules>,
+    pub kerberos: Option<Arc<KerberosServer>>,
     own: Option<(String, ScramMechanism, ScramCredential)>,
 }
 
@@ -32,6 +40,11 @@ impl Offer {
 
     pub fn has(&self, mechanism: Mechanism) -> bool {
         self.mechanisms.iter().any(|(one, _)| *one == mechanism)
+    }
+
+    /// Returns the mechanism's `connections.max.reauth.ms`, if it is limited.
+    pub fn session_ms(&self, mechanism: Mechanism) -> Option<u64> {
+        self.mechanisms.iter().find(|(one, _)| *one == mechanism)?.1
     }
 
     /// Accepts the SCRAM user that the nodes log in as, as long as the cluster stores no user of
@@ -90,6 +103,9 @@ impl<'a> Known<'a> {
     }
 
     pub fn bearer(&self, token: &str) -> Result<User, Why> {
+        if let Some(rules) = &self.offer.unsigned {
+            return rules.check(token, self.now_ms);
+        }
         let (rules, keys) = self
             .offer
             .bearer
@@ -101,10 +117,15 @@ impl<'a> Known<'a> {
 
     /// Checks a password against the user's SCRAM credential. This takes milliseconds, even for
     /// unknown users.
-    pub fn has_scram(&self, mechanism: ScramMechanism, name: &str, password: &Secret) -> bool {
+    pub fn scram_user(
+        &self,
+        mechanism: ScramMechanism,
+        name: &str,
+        password: &Secret,
+    ) -> Option<User> {
         let (kept, user) = self.scram(mechanism, name, false);
         let given = ScramCredential::new(mechanism, password, &kept.salt, kept.iterations);
-        (given.stored_key == kept.stored_key) & user.is_some()
+        user.filter(|_| given.stored_key == kept.stored_key)
     }
 
     /// Looks up a SCRAM credential. For an unknown user, returns a decoy that no password matches.
@@ -119,21 +140,24 @@ impl<'a> Known<'a> {
             self.token(mechanism, name)
         } else {
             self.user(mechanism, name)
-                .cloned()
-                .zip(Some(User::named(name)))
         };
         found.map_or((decoy, None), |(credential, user)| (credential, Some(user)))
     }
 
-    fn user(&self, mechanism: ScramMechanism, name: &str) -> Option<&ScramCredential> {
-        let stored = self
-            .stored
-            .scram
-            .get(name)
-            .and_then(|user| user.get(&mechanism));
+    fn user(&self, mechanism: ScramMechanism, name: &str) -> Option<(ScramCredential, User)> {
+        let stored = self.stored.scram.get(name);
+        let stored = stored.and_then(|user| user.get(&mechanism));
         let own = self.offer.own.as_ref();
         let own = own.filter(|(user, of, _)| user == name && *of == mechanism);
-        stored.or_else(|| own.map(|(_, _, credential)| credential))
+        let user = User {
+            // The nodes' own user can log in without a stored credential, so its logins stay.
+            credential: own
+                .is_none()
+                .then(|| CredentialId::Scram(name.into(), mechanism)),
+            ..User::named(name)
+        };
+        let credential = stored.or_else(|| own.map(|(_, _, credential)| credential))?;
+        Some((credential.clone(), user))
     }
 
     fn token(&self, mechanism: ScramMechanism, id: &str) -> Option<(ScramCredential, User)> {
@@ -153,6 +177,7 @@ impl<'a> Known<'a> {
             principal: token.owner.clone(),
             by_token: true,
             until_ms: Some(until_ms),
+            credential: Some(CredentialId::Token(Arc::clone(id))),
         };
         Some((credential.clone(), user))
     }

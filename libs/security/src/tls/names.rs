@@ -1,16 +1,12 @@
 //! Maps a certificate to a user. The subject is formatted exactly as Java prints it, because
 //! existing ACLs contain it in that form, and then `ssl.principal.mapping.rules` is applied.
 
-use fancy_regex::{Captures, Regex, RegexBuilder};
 use x509_parser::asn1_rs::{Any, Tag, ToDer as _};
 use x509_parser::parse_x509_certificate;
 use x509_parser::x509::{AttributeTypeAndValue, RelativeDistinguishedName};
 
-use super::java_regex;
 use crate::Principal;
-
-/// Limits the time that lookaround and backreferences can take for one subject.
-const BACKTRACKS_MAX: usize = 100_000;
+use crate::java_regex::Pattern;
 
 /// The attributes that have a name in RFC 2253.
 const KEYWORDS: &[(&str, &str)] = &[
@@ -78,8 +74,7 @@ pub struct MappingRules(Vec<Rule>);
 enum Rule {
     Default,
     Replace {
-        whole: Box<Regex>,
-        pattern: Box<Regex>,
+        pattern: Pattern,
         replacement: String,
         case: fn(&str) -> String,
     },
@@ -136,16 +131,8 @@ impl MappingRules {
 
 impl Rule {
     fn replace(pattern: &str, replacement: &str, case: fn(&str) -> String) -> Result<Rule, String> {
-        let compile = |text: &str| {
-            let built = RegexBuilder::new(text)
-                .backtrack_limit(BACKTRACKS_MAX)
-                .build();
-            built.map_err(|error| format!("'{pattern}' is not a valid regular expression: {error}"))
-        };
-        let pattern = java_regex::translate(pattern);
         Ok(Rule::Replace {
-            pattern: Box::new(compile(&pattern)?),
-            whole: Box::new(compile(&format!(r"\A(?:{pattern})\z"))?),
+            pattern: Pattern::new(pattern)?,
             replacement: replacement.to_owned(),
             case,
         })
@@ -153,7 +140,6 @@ impl Rule {
 
     fn apply(&self, subject: &str) -> Result<Option<String>, Box<fancy_regex::Error>> {
         let Rule::Replace {
-            whole,
             pattern,
             replacement,
             case,
@@ -161,19 +147,14 @@ impl Rule {
         else {
             return Ok(Some(subject.to_owned()));
         };
-        if !whole.is_match(subject)? {
+        if !pattern.matches_whole(subject)? {
             return Ok(None);
         }
-        let mut name = String::new();
-        let mut done = 0;
-        for groups in pattern.captures_iter(subject) {
-            let groups = groups?;
-            let found = groups.get(0).map_or(done..done, |found| found.range());
-            name.push_str(subject.get(done..found.start).unwrap_or_default());
-            name.push_str(&filled(replacement, &groups));
-            done = found.end;
-        }
-        Ok(Some(case(&(name + &subject[done..]))))
+        Ok(Some(case(&pattern.replace(
+            subject,
+            replacement,
+            usize::MAX,
+        )?)))
     }
 }
 
@@ -185,37 +166,4 @@ fn until_slash(text: &str) -> Option<(&str, &str)> {
         is_escaped = letter == '\\' && !is_escaped;
         ends
     })
-}
-
-/// Expands the group references in `replacement` as Java does. In Java `$1x` is group 1 followed by
-/// a letter, whereas the `regex` crate would look for a group named `1x`.
-fn filled(replacement: &str, groups: &Captures<'_>) -> String {
-    let mut name = String::new();
-    let mut letters = replacement.chars();
-    while let Some(letter) = letters.next() {
-        match (letter, group_at(letters.as_str(), groups)) {
-            ('\\', _) => name.extend(letters.next()),
-            ('$', Some((group, rest))) => {
-                name.push_str(group);
-                letters = rest.chars();
-            }
-            _ => name.push(letter),
-        }
-    }
-    name
-}
-
-/// Parses the group reference at the start of `text`. Returns the group's text and the remaining
-/// input.
-fn group_at<'a>(text: &'a str, groups: &Captures<'a>) -> Option<(&'a str, &'a str)> {
-    let numbered = |digits| {
-        let (number, rest) = text.split_at_checked(digits)?;
-        let number = number.parse().ok().filter(|at| *at < groups.len())?;
-        Some((groups.get(number), rest))
-    };
-    let (group, rest) = match text.strip_prefix('{').and_then(|text| text.split_once('}')) {
-        Some((name, rest)) => (Some(groups.name(name)?), rest),
-        None => numbered(2).or_else(|| numbered(1))?,
-    };
-    Some((group.map_or("", |group| group.as_str()), rest))
 }

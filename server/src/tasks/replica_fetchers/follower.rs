@@ -229,7 +229,9 @@ impl Follower {
     fn note_refusal(&self, error: CallError) -> bool {
         let error = match error {
             CallError::Io(error) => error,
-            CallError::Login(error) => io::Error::new(io::ErrorKind::PermissionDenied, error),
+            CallError::Login(error) | CallError::NoCredentials(error) => {
+                io::Error::new(io::ErrorKind::PermissionDenied, error)
+            }
             _ => return false,
         };
         let peer = format!("broker {}", self.id.leader);

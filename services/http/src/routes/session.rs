@@ -11,8 +11,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use ottla_broker::security::authorize::would_allow;
 use ottla_protocol::topic_name::own_contents;
-use ottla_security::Identity;
 use ottla_security::acl::{CLUSTER, Operation, ResourceType};
+use ottla_security::{Identity, Secret};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -55,18 +55,17 @@ pub(crate) async fn log_in(
             ));
         }
     };
-    let mut credentials = HeaderValue::try_from(text)
+    let header = HeaderValue::try_from(text)
         .map_err(|_| Problem::usage("the token contains a control character"))?;
-    credentials.set_sensitive(true);
-    let Some(user) = identify(&node, &logins, Some(credentials.clone()), peer.address.ip()).await?
-    else {
+    let header = Secret::new(header.as_bytes());
+    let Some(login) = identify(&node, &logins, Some(header), peer.address.ip()).await? else {
         return Ok((StatusCode::NO_CONTENT, None, ()));
     };
     cookies.end(&headers);
     // The origin is the address in the browser, so it is right behind a proxy that ends TLS too.
     let origin = headers.get(header::ORIGIN);
     let is_https = origin.is_some_and(|url| url.as_bytes().starts_with(b"https:"));
-    let cookie = cookies.begin(user.principal, credentials, is_https, Instant::now());
+    let cookie = cookies.begin(login, is_https, Instant::now());
     Ok((
         StatusCode::NO_CONTENT,
         Some([(header::SET_COOKIE, cookie)]),

@@ -1,0 +1,13 @@
+//! The system properties in Kafka's JVM options that have a meaning for Ottla.
+
+pub const VARIABLE: &str = "KAFKA_OPTS";
+pub const JAAS_FILE: &str = "java.security.auth.login.config";
+pub const KRB5_CONF: &str = "java.security.krb5.conf";
+
+/// Returns the path that the last `-Dname=` of `options` gives.
+pub fn property<'a>(options: &'a str, name: &str) -> Option<&'a str> {
+    let flag = format!("-D{name}=");
+    let mut words = options.split_whitespace().rev();
+    let (_, path) = words.find_map(|word| word.split_once(&flag))?;
+    Some(path.trim_matches(['=', '"', '\'']))
+}
