@@ -162,7 +162,7 @@ fn of_records(asking: &mut Asking<'_>) {
     }
     // Skip users with ClusterAction: unlike Kafka, Ottla rejects their replica fetches unless they
     // are brokers of the cluster.
-    if !asking.user.starts_with("clusteraction") {
+    if !asking.user.starts_with("clusteraction") && asking.mark.is_none() {
         ask! { asking, it;
             FetchRequest(..15) { replica_id = 2.into(),
                 topics[topic = text(it.name), topic_id = it.id, partitions[partition = 1]] }

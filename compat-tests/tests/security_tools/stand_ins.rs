@@ -140,7 +140,7 @@ const CONFIG_CALLS: &str = "\
 !--alter --entity-type users --add-config producer_byte_rate=1
 !--alter --entity-type users --entity-name ann --entity-type topics --entity-name t \
     --add-config producer_byte_rate=1
---alter --user bob --delete-config producer_byte_rate
+!--alter --user bob --delete-config producer_byte_rate
 --alter --user ann --delete-config producer_byte_rate --add-config consumer_byte_rate=3
 --alter --user ann --delete-config SCRAM-SHA-256
 --describe --entity-type users";
