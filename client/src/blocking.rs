@@ -1,7 +1,7 @@
 //! A TCP connection to a broker that blocks until each response arrives.
 
 use std::io::{self, Read as _, Write as _};
-use std::net::{Shutdown, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -59,6 +59,16 @@ pub struct Access {
     pub broker_proof: Option<Secret>,
     /// The address at which a broker reaches itself, and which Kerberos knows by no name.
     pub own_address: Option<String>,
+}
+
+impl Access {
+    /// Returns this access of a broker for a client that reaches that broker at `address`.
+    pub fn with_own_address(self, address: SocketAddr) -> Access {
+        Access {
+            own_address: Some(address.to_string()),
+            ..self
+        }
+    }
 }
 
 /// A blocking connection to one broker, with optional TLS and SASL authentication.

@@ -84,8 +84,7 @@ impl Cluster {
 
     /// Connects a client that runs inside broker `node_id`. That broker is reached at the bootstrap
     /// address, because behind a port mapping it cannot reach its own advertised address.
-    pub fn connect_inside(node_id: i32, mut options: ClientOptions) -> Outcome<Self> {
-        options.access.own_address = options.bootstrap.first().cloned();
+    pub fn connect_inside(node_id: i32, options: ClientOptions) -> Outcome<Self> {
         let mut cluster = Self::connect(options)?;
         cluster.local_broker = Some(node_id);
         Ok(cluster)
@@ -109,8 +108,12 @@ impl Cluster {
         if self.seed.is_none() {
             let mut first_failure = None;
             let known = self.options.bootstrap.iter().chain(self.addresses.values());
+            let open = match self.addresses.is_empty() {
+                true => Connection::open,
+                false => Connection::open_patiently,
+            };
             for address in known {
-                match Connection::open(address, &self.options) {
+                match open(address, &self.options) {
                     Ok(seed) => {
                         self.seed = Some(seed);
                         break;
@@ -282,7 +285,7 @@ impl Cluster {
     /// Opens a connection to broker `node_id` that only the caller uses.
     pub(crate) fn open_connection(&self, node_id: i32) -> Outcome<Connection> {
         let address = self.reachable_at(node_id)?;
-        Connection::open(address, &self.options).map_err(|fault| {
+        Connection::open_patiently(address, &self.options).map_err(|fault| {
             if fault.kind == ErrorKind::AccessDenied || fault.reason == Reason::LoginFailed {
                 return fault;
             }

@@ -9,13 +9,15 @@ use ottla_protocol::private_tags::AS_OWNER_TAG;
 use crate::cluster::{Cluster, accepted};
 use crate::error::Outcome;
 
-/// Returns the tokens that this client may see, and that the user owns or has requested for
-/// another. Returns `None` if this client's login cannot ask for tokens.
+/// Returns the tokens that the user owns or has requested for another. Without ALTER on the cluster,
+/// or on Kafka, ACLs can hide some. Returns `None` if this client's login cannot ask for tokens.
 pub fn of_user(
     cluster: &mut Cluster,
     name: &str,
 ) -> Outcome<Option<Vec<DescribedDelegationToken>>> {
-    let request = DescribeDelegationTokenRequest::default().with_owners(None);
+    let request = DescribeDelegationTokenRequest::default()
+        .with_owners(None)
+        .with_unknown_tagged_field(AS_OWNER_TAG, Bytes::new());
     let mut response = cluster.on_controller(|_| request)?;
     match ErrorCode(response.error_code) {
         ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED => return Ok(Some(Vec::new())),
@@ -27,7 +29,7 @@ pub fn of_user(
     Ok(Some(response.tokens))
 }
 
-/// Expires a token at once. Unless this client may renew the token, it needs ALTER on the cluster.
+/// Expires a token at once. This needs ALTER on the cluster.
 pub fn expire(cluster: &mut Cluster, token: &DescribedDelegationToken) -> Outcome {
     let request = ExpireDelegationTokenRequest::default()
         .with_hmac(token.hmac.clone())

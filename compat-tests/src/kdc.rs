@@ -25,12 +25,13 @@ impl Kdc {
             format!("127.0.0.1:{}", free_port()?),
             folder.path().display(),
         );
+        // The KDC listens only on TCP, because a UDP socket reserves its port.
         let configuration = format!(
             "[libdefaults]\ndefault_realm = {REALM}\ndns_lookup_kdc = false\n\
              dns_lookup_realm = false\ndns_canonicalize_hostname = false\nrdns = false\n\
              qualify_shortname = \"\"\nudp_preference_limit = 1\n\
              default_ccache_name = FILE:{path}/cache\n\
-             [realms]\n{REALM} = {{\nkdc = {at}\nkdc_listen = {at}\nkdc_tcp_listen = {at}\n\
+             [realms]\n{REALM} = {{\nkdc = {at}\nkdc_listen = \"\"\nkdc_tcp_listen = {at}\n\
              database_name = {path}/database\nkey_stash_file = {path}/stash\n\
              max_life = {ticket_seconds}s\n}}\n"
         );

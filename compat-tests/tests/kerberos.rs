@@ -97,12 +97,7 @@ fn nodes_and_running_clients_outlast_their_tickets_and_a_new_keytab() -> Result<
     java.arg(format!("-Djava.security.krb5.conf={}", kdc.configuration()));
     let pause_ms = (TICKET_SECONDS + 2) * 1000;
     let line = format!("GSSAPI app {} {pause_ms}\n", kdc.keytab("app").display());
-    let mut reader = ottla(
-        &kdc,
-        &bootstrap,
-        &app,
-        "consume orders --from earliest -n 2",
-    )?;
+    let mut reader = ottla(&kdc, &bootstrap, &app, "consume orders -n 2")?;
     let mut with_kinit = kcat(&kdc, &bootstrap);
     with_kinit.arg("-Xsasl.kerberos.min.time.before.relogin=3000");
     with_kinit.arg("-Xsasl.kerberos.principal=app");
@@ -208,7 +203,11 @@ fn the_rules_name_the_user_for_every_kind_of_login() -> Result<()> {
         "link create old --from {source} --topics orders --source-config {file}"
     ))?;
     eventually(|| {
-        ensure!(at_copy("consume orders -e")?.stdout.contains("paid"));
+        let status = at_copy("link status old")?.all();
+        ensure!(
+            at_copy("consume orders -e")?.stdout.contains("paid"),
+            "{status}"
+        );
         Ok(())
     })?;
 
@@ -285,7 +284,7 @@ fn a_missing_library_a_wrong_keytab_and_a_skewed_clock_are_named() -> Result<()>
         ensure!(list(&broker, &app)?.status.success());
     }
     let log = broker.settings().log_text();
-    ensure!(log.contains("keytab is likely out of date"), "{log}");
+    ensure!(log.contains("kvno 3"), "{log}");
 
     let ahead = Broker::start_ours(|settings| {
         secured(settings, &kdc)
@@ -297,6 +296,37 @@ fn a_missing_library_a_wrong_keytab_and_a_skewed_clock_are_named() -> Result<()>
         &list(&ahead, &app)?,
         "the clocks of the client, the broker and the KDC differ",
     )
+}
+
+#[test]
+fn a_running_command_waits_for_a_late_kinit() -> Result<()> {
+    require!(KERBEROS);
+    let kdc = Kdc::start(3600)?;
+    let broker = Broker::start_ours(|it| secured(it, &kdc).with("connections.max.reauth.ms", 500))?;
+    let (bootstrap, app) = (broker.bootstrap(), with_keytab(&kdc, "app"));
+    run_ok(
+        &mut ottla(&kdc, bootstrap, &app, "topic create orders -p 1")?,
+        b"",
+    )?;
+    let mut reader = ottla(
+        &kdc,
+        bootstrap,
+        "",
+        "consume orders -n 1 --group g --timeout 150s",
+    )?;
+    std::thread::scope(|scope| {
+        let reader = scope.spawn(|| run_ok(&mut reader, b""));
+        eventually(|| run_ok(&mut ottla(&kdc, bootstrap, &app, "group describe g")?, b""))?;
+        run_ok(&mut kdc.command("kdestroy"), b"")?;
+        let_pass(Duration::from_secs(2));
+        kdc.kinit("app")?;
+        run_ok(
+            &mut ottla(&kdc, bootstrap, &app, "produce orders paid")?,
+            b"",
+        )?;
+        ensure!(reader.join().unwrap()?.stdout.contains("paid"));
+        Ok(())
+    })
 }
 
 #[test]

@@ -423,7 +423,7 @@ fn brokers_replicate_over_scram_before_any_user_is_stored() -> Result<()> {
         format!("\u{feff}KafkaServer {{\r\n{entry} password='hush';\r\n}};"),
     )?;
     let options = format!(
-        "-Xmx1g -Djava.security.auth.login.config={}",
+        "-Xmx1g -Djava.security.auth.login.config=file:{}",
         file.display()
     );
     let mut cluster = Cluster::planned_on(folder.path(), 2, |settings| {
@@ -435,6 +435,15 @@ fn brokers_replicate_over_scram_before_any_user_is_stored() -> Result<()> {
     })?;
     (1..=2).try_for_each(|number| cluster.begin(number))?;
     cluster.wait_until_ready()?;
+    let mut check = Command::new(ottla_binary()?);
+    let properties = cluster.settings(1).folder.join("server.properties");
+    run_ok(
+        check
+            .env("KAFKA_OPTS", &options)
+            .args(["config", "check"])
+            .arg(properties),
+        b"",
+    )?;
     let call = |password: &str, arguments: &str| {
         let login =
             format!("sasl.mechanism=SCRAM-SHA-512\nsasl.jaas.config={entry} password={password};");

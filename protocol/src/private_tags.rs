@@ -89,9 +89,9 @@ private_tags! {
     /// The stored keys of a SCRAM credential, which a backup reads and a restore writes.
     KEYS_TAG: i32 = 10_000 in DescribeUserScramCredentials | AlterUserScramCredentials, level 0;
 
-    /// Empty in the request: the sender acts for the token's owner, which needs ALTER on the
-    /// cluster. A receiver that does not know the tag refuses such a sender.
-    AS_OWNER_TAG: i32 = 10_000 in ExpireDelegationToken, level 0;
+    /// Empty in the request: the sender acts for the owners of tokens, which needs ALTER on the
+    /// cluster. A receiver that does not know the tag applies Kafka's rules.
+    AS_OWNER_TAG: i32 = 10_000 in DescribeDelegationToken | ExpireDelegationToken, level 0;
     /// Empty in the response: the broker's metadata is stale, and the controller's is current.
     STALE_METADATA_TAG: i32 = 10_000 in Metadata, level 0;
 

@@ -34,7 +34,7 @@ pub(crate) fn start(mut job: StartupJob, running: &Running) -> io::Result<Option
         bootstrap: vec![address.to_string()],
         client_id: "ottla-topics-file".to_owned(),
         timeout: TIMEOUT,
-        access: access(broker),
+        access: access(broker).with_own_address(address),
         log_notice: |remark| tracing::info!("{remark}"),
     };
     let mut cluster = match Cluster::connect_inside(broker.node_id.0, options) {

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use ottla_security::{Identity, Principal};
+use regex::Regex;
 use serde_json::Value;
 
 use super::*;
@@ -46,6 +47,13 @@ impl Marked {
         let mut server = Server::begin(false, &[], &more);
         server.wait();
         let ids = server.fill();
+        let from_start = request!(IncrementalAlterConfigsRequest:
+            resources[resource_type = 32, resource_name = text("mailers"),
+                configs[name = text("share.auto.offset.reset"), value = Some(text("earliest"))]]);
+        assert_eq!(
+            server.admin().call(1, &from_start).unwrap().responses[0].error_code,
+            0
+        );
         let marked = Marked { server, ids, http };
         marked.write_marks();
         marked
@@ -81,7 +89,7 @@ impl Marked {
 
     /// Returns each route with its example. Those that would change the cluster are dry runs.
     fn routes(&self) -> Vec<(String, String)> {
-        let mut routes = Vec::new();
+        let (mut routes, query) = (Vec::new(), Regex::new(r"\?[^']*'").unwrap());
         for (base, in_examples) in [
             ("", "localhost:8080"),
             ("/schema-registry", "localhost:8081"),
@@ -92,16 +100,22 @@ impl Marked {
             for (path, methods) in document["paths"].as_object().unwrap() {
                 for (method, operation) in methods.as_object().unwrap() {
                     let example = operation["x-codeSamples"][0]["source"].as_str().unwrap();
-                    let mut curl = "curl -s -m 3 -u$NAME:secret".to_owned();
+                    let mut curl = "curl -s -m 10 -u$NAME:secret".to_owned();
                     if path.starts_with("/admin") && method != "get" {
                         curl += " --url-query dry_run=true";
                     }
                     let example = example
                         .replace(in_examples, &address)
                         .replace("events", "hidden");
+                    // The query of an example can be a filter that the marked record does not pass.
+                    let unfiltered = query.replace(&example, "'");
+                    let both = match method.as_str() {
+                        "get" if unfiltered != example => format!("{example}; {unfiltered}"),
+                        _ => example,
+                    };
                     routes.push((
                         format!("{method} {base}{path}"),
-                        example.replace("curl -s", &curl),
+                        both.replace("curl -s", &curl),
                     ));
                 }
             }

@@ -223,11 +223,12 @@ fn user_delete_lists_the_tokens_and_an_administrator_can_expire_them() {
         .add_acl("helper", "allow describetokens user User:ann");
     let (is_ok, said) = office.ottla("helper", "user delete ann --yes --expire-tokens");
     assert!(!is_ok && said.contains("cannot expire"), "{said}");
-    assert!(
-        office
-            .admin("user delete ann --yes --expire-tokens")
-            .contains("expired")
-    );
+    office.server.add_acl("helper", "allow alter cluster");
+    office
+        .server
+        .add_acl("helper", "deny describetokens user User:ann");
+    let (is_ok, said) = office.ottla("helper", "user delete ann --yes --expire-tokens");
+    assert!(is_ok && said.contains("expired"), "{said}");
     until(|| !is_served(&mut of_ann.0));
     assert!(is_served(&mut of_bob.0));
 }

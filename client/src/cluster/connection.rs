@@ -10,6 +10,7 @@ use crate::{ClientError, Software};
 use ottla_protocol::messages::{
     ApiVersionsRequest, ProduceRequest, ProduceResponse, Request, Response,
 };
+use ottla_security::sasl::Login;
 use ottla_security::tls;
 
 use super::{ClientOptions, str_bytes};
@@ -69,17 +70,25 @@ impl Connection {
         })
     }
 
+    /// Like [`Connection::open`], but retries a login that can succeed with a new ticket or token.
+    /// It is for a client that has already logged in, and whose settings are therefore right.
+    pub(super) fn open_patiently(address: &str, options: &ClientOptions) -> Outcome<Self> {
+        let is_renewable = options
+            .access
+            .login
+            .as_ref()
+            .is_some_and(Login::is_renewable);
+        let is_transient = |error: &Error| is_renewable && error.reason == Reason::LoginFailed;
+        Backoff::within(options.timeout).retry(is_transient, || Connection::open(address, options))
+    }
+
     /// Renews the login if that is due. If the renewal fails, logs in on a new connection, which a
     /// broker may accept where it refuses a renewal. No request is in flight, so none is repeated.
     fn keep_login(&mut self) -> Outcome {
         if !self.client.is_login_due() || self.client.keep_session().is_ok() {
             return Ok(());
         }
-        let open = || Connection::open(&self.to.address, &self.options);
-        let is_transient = |error: &Error| {
-            error.reason == Reason::LoginFailed && error.kind == ErrorKind::Unavailable
-        };
-        let mut new = Backoff::within(self.options.timeout).retry(is_transient, open)?;
+        let mut new = Connection::open_patiently(&self.to.address, &self.options)?;
         new.client.outlasts_signals = self.client.outlasts_signals;
         new.set_response_timeout(self.to.timeout)?;
         *self = new;

@@ -1,5 +1,6 @@
 //! `ottla config check FILE`: reports how Ottla treats each key of a configuration file, without
-//! starting a broker. Environment variables only fill placeholders here; they do not set keys.
+//! starting a broker. Environment variables only fill placeholders here; they do not set keys, except
+//! that `KAFKA_OPTS` can name the JAAS file.
 
 use std::fmt;
 use std::path::Path;
@@ -50,14 +51,24 @@ impl Report {
 }
 
 pub fn report(path: &Path) -> Result<Report, LoadError> {
-    report_text(&path.display().to_string(), &load::read_file(path)?)
+    let name = path.display().to_string();
+    report_with(&name, &load::read_file(path)?, load::java_options())
 }
 
 /// Checks the contents of a file. `name` is the file's name in messages.
 pub fn report_text(name: &str, text: &[u8]) -> Result<Report, LoadError> {
+    report_with(name, text, None)
+}
+
+fn report_with(
+    name: &str,
+    text: &[u8],
+    variable: Option<(String, String)>,
+) -> Result<Report, LoadError> {
     let file = Some((name.to_owned(), text.to_owned()));
     let (validated, values) = Sources {
         file,
+        environment: Vec::from_iter(variable),
         ..Sources::default()
     }
     .validate()?;
@@ -93,7 +104,7 @@ pub fn report_text(name: &str, text: &[u8]) -> Result<Report, LoadError> {
     for error in validated
         .errors
         .iter()
-        .filter(|error| values.get(&error.key).is_none())
+        .filter(|error| !matches!(error.origin, Origin::File { .. }))
     {
         let key = error.key.clone();
         let verdict = KeyStatus::Invalid(error.clone());

@@ -9,5 +9,9 @@ pub fn property<'a>(options: &'a str, name: &str) -> Option<&'a str> {
     let flag = format!("-D{name}=");
     let mut words = options.split_whitespace().rev();
     let (_, path) = words.find_map(|word| word.split_once(&flag))?;
-    Some(path.trim_matches(['=', '"', '\'']))
+    let path = path.trim_matches(['=', '"', '\'']);
+    let of_url = path
+        .strip_prefix("file://")
+        .or_else(|| path.strip_prefix("file:"));
+    Some(of_url.unwrap_or(path))
 }

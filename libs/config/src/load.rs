@@ -95,6 +95,12 @@ impl LoadError {
     }
 }
 
+/// Returns the variable with Kafka's JVM options and its value, if it is set.
+pub(crate) fn java_options() -> Option<(String, String)> {
+    let name = crate::java_options::VARIABLE;
+    Some((name.to_owned(), std::env::var(name).ok()?))
+}
+
 impl Sources {
     /// Reads the file, the process's environment, the host name and the memory limit.
     pub fn from_system(file: Option<&Path>, overrides: &[String]) -> Result<Sources, LoadError> {

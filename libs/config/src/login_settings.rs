@@ -116,6 +116,7 @@ fn settings<'a>(config: &'a Config, name: &'a str) -> impl Iterator<Item = Setti
     listeners.filter_map(move |(listener, protocol)| {
         let (mechanism, key) = match name.strip_prefix(LISTENER_PREFIX) {
             Some(rest) => split_mechanism(without_word(rest, listener.as_str())?),
+            None if !inherits(config, listener, protocol, name) => return None,
             None => (None, name),
         };
         let offer = config.sasl.offer(listener);
@@ -134,6 +135,17 @@ fn settings<'a>(config: &'a Config, name: &'a str) -> impl Iterator<Item = Setti
             key,
         })
     })
+}
+
+/// Whether a listener takes the value of `key` that has no prefix, by Kafka's rules.
+fn inherits(
+    config: &Config,
+    listener: &ListenerName,
+    protocol: SecurityProtocol,
+    key: &str,
+) -> bool {
+    let is_never_inherited = key == JAAS || (key == CLIENT_AUTH && protocol.has_sasl());
+    !is_never_inherited && config.static_values.get(&listener.key(key)).is_none()
 }
 
 /// Removes `word`, in any case, and the dot after it.
@@ -175,7 +187,7 @@ impl Setting<'_> {
         let Some(key) = broker_key(self.key).filter(|_| is_of_logins) else {
             return false;
         };
-        let inherits = self.key != CLIENT_AUTH || !self.protocol.has_sasl();
+        let inherits = inherits(config, self.listener, self.protocol, self.key);
         let names = [self.proper_name(), self.listener.key(self.key)].into_iter();
         let mut names = names.chain(inherits.then(|| self.key.to_owned()));
         let in_use = names.find_map(|name| config.static_values.text(&name));

@@ -36,6 +36,7 @@ const CASES: &[(&str, &str, bool, bool)] = &[
     ("listener.name.in.ssl.engine.factory.class", "com.example.Engine", false, false),
     ("listener.name.outer.ssl.client.auth", "required", false, true),
     ("listener.name.outer.ssl.client.auth", "none", false, false),
+    ("ssl.client.auth", "required", false, true),
     ("listener.name.OUTER.ssl.client.auth", "required", true, true),
     ("listener.name.outer.plain.ssl.client.auth", "required", true, true),
     ("listener.name.in.SCRAM-SHA-256.connections.max.reauth.ms", "1000", true, true),

@@ -9,6 +9,7 @@ pub enum Cause {
     Unreachable,
     UnknownService,
     Clock,
+    Expired,
     /// The keytab lacks the principal, or its current key.
     Key,
     Other,
@@ -19,7 +20,8 @@ impl Cause {
         match code.cast_signed().wrapping_sub(FIRST_CODE) {
             7 => Cause::UnknownService,
             24 | 31 | 35 | 44 | 45 | 181 => Cause::Key,
-            32 | 33 | 37 | 148 => Cause::Clock,
+            32 => Cause::Expired,
+            33 | 37 | 148 => Cause::Clock,
             29 | 156 | 220 => Cause::Unreachable,
             _ => Cause::Other,
         }
@@ -32,6 +34,7 @@ impl Cause {
                  principal"
             }
             Cause::Clock => "; compare the clocks of the client, the broker and the KDC",
+            Cause::Expired => "; kinit gets a new ticket, and otherwise compare the clocks",
             Cause::Key => "; compare the keytab (klist -k) with the KDC's current key (kvno)",
             Cause::Unreachable | Cause::Other => "",
         }

@@ -17,6 +17,7 @@ use crate::library::{self, Context, Credential, Name, Usage};
 const WAIT_MAX: Duration = Duration::from_secs(5);
 /// While this many calls for one service are overdue, a login to it fails at once.
 const OVERDUE_MAX: usize = 8;
+const SHARED_MAX: usize = 64;
 const RENEWAL_AFTER_REFUSAL: Duration = Duration::from_secs(1);
 const RENEWAL_RETRY: Duration = Duration::from_secs(10);
 
@@ -82,12 +83,27 @@ impl Drop for Tickets {
 }
 
 impl Initiator {
-    pub fn new(principal: Option<String>, sources: Vec<TicketSource>) -> Arc<Initiator> {
-        Arc::new(Initiator {
+    /// Returns the initiator for these credentials. The process shares it, so that a link which
+    /// reads its settings again still has its tickets.
+    pub fn shared(principal: Option<String>, sources: Vec<TicketSource>) -> Arc<Initiator> {
+        static KNOWN: Mutex<Vec<Arc<Initiator>>> = Mutex::new(Vec::new());
+        let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(same) = known
+            .iter()
+            .find(|it| it.principal == principal && it.sources == sources)
+        {
+            return Arc::clone(same);
+        }
+        if known.len() >= SHARED_MAX {
+            known.remove(0);
+        }
+        let new = Arc::new(Initiator {
             principal,
             sources,
             state: Mutex::default(),
-        })
+        });
+        known.push(Arc::clone(&new));
+        new
     }
 
     pub fn principal(&self) -> Option<&str> {

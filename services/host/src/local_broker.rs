@@ -63,7 +63,7 @@ impl LocalBroker {
             timeout: TIMEOUT,
             access: Access {
                 is_service: true,
-                ..access
+                ..access.with_own_address(address)
             },
             log_notice: |remark| tracing::debug!("{remark}"),
         };

@@ -231,6 +231,11 @@ fn status_and_hint(error: &Error) -> (StatusCode, &'static str) {
             "consume again: uncommitted records are delivered again",
         ),
         (E::THROTTLING_QUOTA_EXCEEDED, _) => (S::TOO_MANY_REQUESTS, "try again later"),
+        // The HTTP user has logged in already, so this is the broker's own login.
+        _ if error.reason == Reason::LoginFailed => (
+            S::SERVICE_UNAVAILABLE,
+            "try again; see the brokers' logs for details",
+        ),
         (_, ErrorKind::AccessDenied) => (S::FORBIDDEN, "ask the cluster's operator"),
         (_, kind) if kind == ErrorKind::Unavailable || code.retriable() => (
             S::SERVICE_UNAVAILABLE,

@@ -185,7 +185,7 @@ impl Node {
             bootstrap: vec![self.kafka()?.to_string()],
             client_id: client_id.to_owned(),
             timeout,
-            access,
+            access: access.with_own_address(self.kafka()?),
             log_notice: |remark| tracing::debug!(target: LOGGER, "{remark}"),
         };
         Ok(Cluster::connect_inside(self.config.node_id, options)?)

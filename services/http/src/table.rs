@@ -431,7 +431,7 @@ pub(crate) const ROUTES: &[Route] = &[
         .result::<users::Users>(r#"{"users":[{"name":"ann","mechanisms":["SCRAM-SHA-256",...]}]}"#),
     route("DELETE", "/admin/users/{user}", || delete(users::delete))
         .needs(Operation::Alter)
-        .help("Deletes a SCRAM user. Its ACLs, quotas, tokens and open Kafka connections remain.")
+        .help("Deletes a SCRAM user, and ends its sessions. Its ACLs, quotas and tokens remain.")
         .answers(&[(204, "the user is deleted")]),
     route("POST", "/admin/acls", || post(acls::create))
         .needs(Operation::Alter)

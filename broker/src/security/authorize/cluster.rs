@@ -375,10 +375,17 @@ pub(super) fn create_token(
 
 /// The owner, requester and renewers of a delegation token need no right to describe it.
 pub(super) fn describe_tokens(
-    _: &Requester,
-    [of_token, of_owner]: [Right; 2],
-    _: &mut api::DescribeDelegationTokenRequest,
+    requester: &Requester,
+    [of_token, of_owner, alter]: [Right; 3],
+    request: &mut api::DescribeDelegationTokenRequest,
 ) -> GuardOutcome<api::DescribeDelegationTokenResponse> {
+    // Whoever deletes a user must see all of its tokens, and could grant that right anyway.
+    let action = || "list the delegation tokens of other users".to_owned();
+    if request.unknown_tagged_fields.contains_key(&AS_OWNER_TAG)
+        && requester.may_do(alter, CLUSTER, action)
+    {
+        return GuardOutcome::Pass;
+    }
     GuardOutcome::Amend(Box::new(move |response, requester| {
         let is_own = |kind: &str, name: &str| {
             requester.who.principal.0.split_once(':') == Some((kind, name))

@@ -105,7 +105,7 @@ table! {
     // The delegation token itself lists the principals that may renew or expire it.
     RenewDelegationTokenRequest [] allow_all;
     ExpireDelegationTokenRequest [Alter Cluster] cluster::expire_token;
-    DescribeDelegationTokenRequest [Describe DelegationToken, DescribeTokens User]
+    DescribeDelegationTokenRequest [Describe DelegationToken, DescribeTokens User, Alter Cluster]
         cluster::describe_tokens;
     DeleteGroupsRequest [Delete Group] groups::delete;
     ElectLeadersRequest [Alter Cluster] cluster::elect_leaders;

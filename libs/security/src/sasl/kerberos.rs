@@ -133,7 +133,7 @@ fn has_no_security_layer(message: &[u8]) -> bool {
 /// The client learns the cause. The library's text, which can name files, is only for the log.
 fn refusal(error: Error) -> Refusal {
     let why = match error.cause {
-        Cause::Clock => {
+        Cause::Clock | Cause::Expired => {
             "the ticket has expired, or the clocks of the client, the broker and the KDC differ"
         }
         Cause::Key => "the broker's keytab lacks the principal or the key of the ticket",
@@ -168,7 +168,7 @@ impl KerberosLogin {
         let service_name =
             get("sasl.kerberos.service.name").or_else(|| options.text("serviceName"));
         KerberosLogin {
-            initiator: Initiator::new(principal, sources.collect()),
+            initiator: Initiator::shared(principal, sources.collect()),
             service_name: service_name.unwrap_or_else(|| "kafka".to_owned()),
         }
     }

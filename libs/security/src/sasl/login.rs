@@ -157,8 +157,20 @@ impl Login {
         }
     }
 
-    /// Records that a server has refused this login.
+    /// Whether the login uses tickets or tokens, so that a later attempt can have new ones.
+    pub fn is_renewable(&self) -> bool {
+        self.kerberos.is_some() || self.source.is_some() || self.signer.is_some()
+    }
+
+    /// Records that a server has refused this login, so that its ticket or token is replaced.
     pub fn note_refusal(&self) {
+        if let Some(mut kept) = self
+            .source
+            .as_ref()
+            .and_then(|source| source.kept.lock().ok())
+        {
+            *kept = None;
+        }
         if let Some(kerberos) = &self.kerberos {
             kerberos.note_refusal();
         }

@@ -153,6 +153,7 @@ impl Stream {
         }
         let mut last_sent = Instant::now();
         while left > 0 && !scan.is_done() && !self.pieces.is_closed() {
+            node.must_be_ready()?;
             let cursor = scan.cursor();
             let records = scan.next(left.min(OFFSETS_PER_PIECE / cursor.0.len().max(1) + 1))?;
             node.must_last()?;
