@@ -63,7 +63,10 @@ impl Kdc {
     pub fn configure<'a>(&self, command: &'a mut Command) -> &'a mut Command {
         let names = ["KRB5_CONFIG", "KRB5_KDC_PROFILE"];
         command.envs(names.map(|name| (name, self.configuration())));
-        command.env_remove("KRB5CCNAME")
+        // Cargo's library path has the librdkafka of these tests, which lacks GSSAPI.
+        command
+            .env_remove("KRB5CCNAME")
+            .env_remove("LD_LIBRARY_PATH")
     }
 
     pub fn command(&self, program: &str) -> Command {

@@ -221,6 +221,7 @@ fn no_response_has_the_record_of_a_topic_that_its_user_may_not_read() {
     assert_eq!(marked.revealing("operator"), BTreeSet::new());
 
     // A granted CLUSTER_ACTION replaces READ until an ACL denies it, also on an open connection.
+    marked.add_acls("agent", &["allow describe topic hidden"]);
     let mut agent = marked.as_super_user("agent").unwrap();
     let granted = marked.revealing("agent");
     for way in ["state dump hidden", "Fetch as -2", "Fetch as another user"] {
