@@ -9,8 +9,8 @@ use ottla_protocol::private_tags::AS_OWNER_TAG;
 use crate::cluster::{Cluster, accepted};
 use crate::error::Outcome;
 
-/// Returns the tokens that the user owns or has requested for another. Without ALTER on the cluster,
-/// or on Kafka, ACLs can hide some. Returns `None` if this client's login cannot ask for tokens.
+/// Returns the tokens that the user owns or has requested for another. Without ALTER on the
+/// cluster, or on Kafka, ACLs can hide some. Returns `None` if this login cannot ask for tokens.
 pub fn of_user(
     cluster: &mut Cluster,
     name: &str,

@@ -274,6 +274,16 @@ fn a_missing_library_a_wrong_keytab_and_a_skewed_clock_are_named() -> Result<()>
         &list(&broker, &format!("{app}\nsasl.kerberos.service.name=other"))?,
         "other/localhost",
     )?;
+    // The client's own realm has this service too, but krb5.conf assigns the host to another.
+    let mapping = broken.path().join("mapping.conf");
+    std::fs::write(&mapping, "[domain_realm]\nlocalhost = ELSEWHERE.TEST\n")?;
+    let by_name = broker.bootstrap().replace("127.0.0.1", "localhost");
+    let mut command = ottla(&kdc, &by_name, &app, "topic list")?;
+    command.env(
+        "KRB5_CONFIG",
+        format!("{}:{}", mapping.display(), kdc.configuration()),
+    );
+    says(&run(&mut command, b"")?, "ELSEWHERE.TEST")?;
     for (principal, words) in [(SERVICE, "keytab lacks"), ("app", "compare the keytab")] {
         let old = std::fs::read(kdc.keytab(principal))?;
         kdc.replace_key(principal)?;

@@ -154,7 +154,7 @@ fn listeners_not_applied(broker: &Broker, image: &MetadataImage) -> Option<Probl
     health::LISTENERS_NOT_APPLIED.of(changed.map(str::to_owned))
 }
 
-/// Reports the values that an earlier release or Kafka has stored, or that came through another node.
+/// Such values can come from an earlier release, from Kafka, or through another node.
 fn login_settings_ignored(broker: &Broker, image: &MetadataImage) -> Option<Problem> {
     let resources = [
         ConfigResource::Broker(broker.node_id),

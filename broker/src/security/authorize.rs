@@ -8,6 +8,7 @@
 //! and bypass the check.
 
 mod actions;
+pub(crate) mod brokers;
 mod cluster;
 pub(crate) mod groups;
 pub(crate) mod records;
@@ -34,7 +35,6 @@ use crate::broker::Broker;
 use crate::handlers::wire::OPERATIONS_NOT_ASKED;
 use crate::request::context::RequestContext;
 use crate::request::reply::Reply;
-use crate::security::proxy;
 pub(crate) use right::Right;
 
 /// Authorizes an HTTP operation that is served without a Kafka request. The decision is recorded in
@@ -106,7 +106,7 @@ impl Requester {
         let image = broker.metadata.image();
         // The right to act for another user can have ended since the connection began to.
         let who = match client.acts_for_another() {
-            true if !proxy::may_act_as_others(broker, &image, client) => client.own_identity(),
+            true if !brokers::may_act_as_others(broker, &image, client) => client.own_identity(),
             _ => client.identity(),
         };
         Requester {
@@ -135,7 +135,7 @@ impl Requester {
     /// Whether a broker has sent the request for itself.
     fn is_broker(&self) -> bool {
         let proof = self.broker_proof.as_ref();
-        proof.is_some_and(|proof| proxy::is_of_a_broker(proof, &self.image))
+        proof.is_some_and(|proof| brokers::is_of_a_broker(proof, &self.image))
     }
 
     /// Checks a right without recording the decision in the audit log. Used to filter listings.

@@ -12,7 +12,9 @@ use ottla_client::blocking::Access;
 use ottla_config::{Config, ListenerName};
 use ottla_controller::MetadataImage;
 use ottla_metrics::CertificateSample;
+use ottla_protocol::types::BrokerId;
 use ottla_replica::live_config::LiveConfig;
+use ottla_security::Secret;
 use ottla_security::tls::{Material, Server, Settings, TlsError, explain};
 use parking_lot::Mutex;
 use rustls::ClientConfig;
@@ -63,6 +65,13 @@ struct Uses {
     accepts: bool,
     /// This node opens connections to that listener on other nodes.
     connects: bool,
+}
+
+/// Returns what this broker sends to prove that a connection is its own. Only ACLs depend on it.
+fn broker_proof(config: &Config, image: &MetadataImage) -> Option<Secret> {
+    let own = image.brokers.get(BrokerId(config.node_id));
+    let own = own.filter(|_| config.rights.has_authorizer)?;
+    Some(Secret::new(*own.incarnation_id.as_bytes()))
 }
 
 fn uses(config: &Config, name: &ListenerName) -> Uses {
@@ -146,7 +155,7 @@ impl Certificates {
         Access {
             tls: listener.and_then(|name| self.client(name)),
             login: config.sasl.between_brokers.clone(),
-            broker_proof: super::proxy::own_proof(config, image),
+            broker_proof: broker_proof(config, image),
             ..Access::default()
         }
     }

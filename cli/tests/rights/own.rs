@@ -226,6 +226,9 @@ fn states_and_views_need_the_rights_of_their_topic() {
             .1
             .contains("READ on the topic")
     );
+    server.add_acl("reader", "allow alter topic hidden");
+    let (_, said) = ottla(&server, "state snapshot hidden");
+    assert!(said.contains("READ on the topic"), "{said}");
     // An ACL on the name of a view grants no access to it.
     server.add_acl("reader", "allow read topic hidden@");
     for (view, code) in [("open@offsets.0-1.1-0", 0), ("hidden@offsets.0-1.1-0", 29)] {

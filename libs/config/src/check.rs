@@ -1,6 +1,6 @@
 //! `ottla config check FILE`: reports how Ottla treats each key of a configuration file, without
-//! starting a broker. Environment variables only fill placeholders here; they do not set keys, except
-//! that `KAFKA_OPTS` can name the JAAS file.
+//! starting a broker. Environment variables only fill placeholders here; they do not set keys,
+//! except that `KAFKA_OPTS` can name the JAAS file.
 
 use std::fmt;
 use std::path::Path;

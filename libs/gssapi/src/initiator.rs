@@ -267,9 +267,11 @@ fn names_of(service: &Service) -> Vec<ServiceName> {
         Service::OnHost(service, host) => (service, host),
     };
     let of_address = host.parse().ok().and_then(ottla_os::host_name_of);
-    // The empty realm lets the client's KDC refer it to the realm of the service.
-    let literal =
-        |host: &str| ServiceName::Principal(format!("{service}/{}@", host.to_lowercase()));
+    let literal = |host: &str| {
+        // An empty realm lets the client's KDC refer it to the realm of the service.
+        let realm = library::realm_of(host).unwrap_or_default();
+        ServiceName::Principal(format!("{service}/{}@{realm}", host.to_lowercase()))
+    };
     let names = of_address.iter().chain([host]).map(|host| literal(host));
     let host_based = ServiceName::HostBased(service.clone(), host.clone());
     names.chain([host_based]).collect()

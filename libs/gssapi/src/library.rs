@@ -126,6 +126,8 @@ functions! {
     krb5_free_context(Handle);
     krb5_get_default_realm(Handle, &mut *mut c_char) -> i32;
     krb5_free_default_realm(Handle, *mut c_char);
+    krb5_get_host_realm(Handle, *const c_char, &mut *mut *mut c_char) -> i32;
+    krb5_free_host_realm(Handle, *mut *mut c_char) -> i32;
     krb5_cc_resolve(Handle, *const c_char, &mut Handle) -> i32;
     krb5_cc_destroy(Handle, Handle) -> i32;
 }
@@ -221,6 +223,25 @@ pub(crate) fn default_realm() -> Result<Option<String>, Error> {
             })
         }
     }))
+}
+
+/// Returns the realm that `[domain_realm]` in `krb5.conf` gives a host. Otherwise it is empty.
+pub(crate) fn realm_of(host: &str) -> Option<String> {
+    let (library, host) = (library().ok()?, CString::new(host).ok()?);
+    library.with_krb5(|context| {
+        let mut realms = null_mut();
+        // SAFETY: on success `realms` is a list of C strings that ends with a null pointer. Its
+        // first entry is copied before the list is freed.
+        unsafe {
+            if (library.krb5_get_host_realm)(context, host.as_ptr(), &mut realms) != 0 {
+                return None;
+            }
+            let first = Some(*realms).filter(|first| !first.is_null());
+            let copy = first.map(|first| CStr::from_ptr(first).to_string_lossy().into_owned());
+            (library.krb5_free_host_realm)(context, realms);
+            copy
+        }
+    })
 }
 
 /// Frees a ticket cache of the type `MEMORY`, which would otherwise last as long as the process.

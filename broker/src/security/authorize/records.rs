@@ -264,7 +264,15 @@ fn state(requester: &Requester, as_broker: Right, query: &PartitionQuery) -> Opt
     requester.record_action(right, name, is_allowed, || {
         format!("{verb} topic {}", bounded(name))
     });
-    (!is_allowed).then(|| Refusal::NotAuthorized(right.to_string()))
+    // The response to a new snapshot has its digest, with which a user could test guessed values.
+    let shows_digest = matches!(query.ask, Query::TakeSnapshot(_));
+    let lacks_read =
+        || !requester.record(read, name, requester.has_or_replaces(read, name, as_broker));
+    match is_allowed {
+        true if shows_digest && lacks_read() => Some(Refusal::NotAuthorized(read.to_string())),
+        true => None,
+        false => Some(Refusal::NotAuthorized(right.to_string())),
+    }
 }
 
 /// Whether the principal may see the metadata history of `resource`. It is authorized like a
