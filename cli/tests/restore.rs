@@ -1007,7 +1007,12 @@ fn it_goes_on_after_it_or_the_broker_was_killed_and_takes_no_producer_meanwhile(
     assert!(killed.try_wait().unwrap().is_none());
     killed.kill().unwrap();
     killed.wait().unwrap();
-    target.says("produce t early", 1, &["restore"]);
+    let early = target.spawn("produce t early").wait_with_output().unwrap();
+    let said = String::from_utf8_lossy(&early.stderr);
+    assert_eq!(early.status.code(), Some(1), "{said}");
+    assert!(said.contains("restore"), "{said}");
+    let waits = said.matches("trying again").count();
+    assert_eq!(waits, 1, "one of the 12 partitions is waited for: {said}");
     target.says("backup restore --all-records", 4, &["resume it with --at"]);
     // A newer backup does not change the point in time of a restore that has already started.
     grow();

@@ -84,6 +84,9 @@ pub(in crate::commands) struct Sender {
     sticky_partition: i32,
     /// Partitions that stayed unavailable until the timeout. They are not waited for again.
     unavailable: BTreeSet<i32>,
+    /// Whether the last send found its partition unavailable. Records that may go to any partition
+    /// then get one attempt on each, because all partitions of the topic may be unavailable.
+    is_rerouting: bool,
     written: BTreeMap<i32, Written>,
     /// The total size of the keys, values and headers sent.
     payload_bytes: u64,
@@ -138,6 +141,7 @@ impl Sender {
             pending: BTreeMap::new(),
             sticky_partition: StdRng::from_os_rng().random_range(0..partition_count),
             unavailable: BTreeSet::new(),
+            is_rerouting: false,
             written: BTreeMap::new(),
             payload_bytes: 0,
             tally,
@@ -241,10 +245,11 @@ impl Sender {
             return Ok(());
         };
         let payload_bytes = pending.size_bytes - OVERHEAD_BYTES * pending.records.len();
+        let is_rerouted = self.is_rerouting && pending.records.iter().all(is_movable);
         let mut attempts = Attempts {
             tally: &mut self.tally,
             lines: &pending.lines,
-            was_unavailable: self.unavailable.contains(&partition),
+            has_waited: is_rerouted || self.unavailable.contains(&partition),
             rejected: BTreeSet::new(),
             may_be_written: false,
             is_announced: false,
@@ -286,6 +291,7 @@ impl Sender {
         match last_error.filter(|_| !unsent.records.is_empty()) {
             None => {
                 self.unavailable.remove(&partition);
+                self.is_rerouting = false;
             }
             Some(error) if may_be_written => {
                 self.pending.insert(partition, unsent);
@@ -300,6 +306,7 @@ impl Sender {
             }
             Some(error) => {
                 self.unavailable.insert(partition);
+                self.is_rerouting = true;
                 movable = self.reroute(unsent, &error.why.unwrap_or(error.what));
             }
         }
@@ -322,7 +329,7 @@ impl Sender {
         let is_any_left = (0..self.partition_count).any(|one| !self.unavailable.contains(&one));
         let mut movable = Vec::new();
         for (number, record) in unsent.lines.into_iter().zip(unsent.records) {
-            if is_any_left && record.key.is_none() && record.partition < 0 {
+            if is_any_left && is_movable(&record) {
                 movable.push((number, record));
             } else {
                 self.tally.refuse(number, why);
@@ -341,6 +348,11 @@ impl Sender {
     }
 }
 
+/// Whether the record may go to any partition.
+fn is_movable(record: &Record) -> bool {
+    record.key.is_none() && record.partition < 0
+}
+
 impl Pending {
     fn push(&mut self, line: u64, record: Record) {
         self.size_bytes += record.size_bytes();
@@ -353,8 +365,8 @@ impl Pending {
 struct Attempts<'a> {
     tally: &'a mut Tally,
     lines: &'a [u64],
-    /// An earlier send to this partition timed out because the partition was unavailable.
-    was_unavailable: bool,
+    /// An earlier send has waited until its timeout, so an unavailable partition is not retried.
+    has_waited: bool,
     rejected: BTreeSet<usize>,
     /// The records may have been written: an attempt failed with an error other than
     /// `UNAVAILABLE_ERRORS` or a missing leader.
@@ -376,7 +388,7 @@ impl DeliveryListener for Attempts<'_> {
                 .is_some_and(|code| UNAVAILABLE_ERRORS.contains(&code));
         self.may_be_written |= !is_partition_unavailable;
         self.last_error = Some(error.clone());
-        let retries = can_resend(error) && (self.may_be_written || !self.was_unavailable);
+        let retries = can_resend(error) && (self.may_be_written || !self.has_waited);
         if retries && error.is_unavailable() && !self.is_announced {
             self.tally.clear();
             notice!("{}; trying again", error.what);
