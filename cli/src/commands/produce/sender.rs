@@ -389,9 +389,13 @@ impl DeliveryListener for Attempts<'_> {
         self.may_be_written |= !is_partition_unavailable;
         self.last_error = Some(error.clone());
         let retries = can_resend(error) && (self.may_be_written || !self.has_waited);
-        if retries && error.is_unavailable() && !self.is_announced {
+        let lasting_cause = match error.code {
+            Some(ErrorCode::NOT_ENOUGH_REPLICAS) => error.why.as_ref().or(Some(&error.what)),
+            _ => error.is_unavailable().then_some(&error.what),
+        };
+        if let Some(cause) = lasting_cause.filter(|_| retries && !self.is_announced) {
             self.tally.clear();
-            notice!("{}; trying again", error.what);
+            notice!("{cause}; trying again");
             self.is_announced = true;
         }
         retries
