@@ -145,12 +145,15 @@ pub fn put_times(
         if out.len() + SPAN_BYTES_MAX > max_bytes {
             return count;
         }
-        if span.from > last.end {
-            put_varlong(out, last.end - span.from);
+        // The encoding cannot express an overlap, which would move all later spans.
+        let from = span.from.max(last.end);
+        let end = span.end.max(from);
+        if from > last.end {
+            put_varlong(out, last.end - from);
         }
-        put_varlong(out, span.end - span.from);
+        put_varlong(out, end - from);
         put_varlong(out, span.time_ms - last.time_ms);
-        last = *span;
+        last = Span { from, end, ..*span };
     }
     spans.len()
 }
@@ -171,4 +174,27 @@ pub fn read_spans(reader: &mut Reader<'_>) -> Option<Vec<Span>> {
         spans.push(last);
     }
     Some(spans)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spans_that_overlap_do_not_move_the_later_ones() {
+        let metadata = |spans: &[(i64, i64, i64)]| {
+            let span = |&(from, end, time_ms): &(i64, i64, i64)| Span {
+                from: Offset(from),
+                end: Offset(end),
+                time_ms,
+            };
+            AppendTimeMetadata {
+                spans: spans.iter().map(span).collect(),
+                ..AppendTimeMetadata::default()
+            }
+        };
+        let encoded = metadata(&[(10, 30, 5), (20, 25, 5), (25, 40, 5), (40, 41, 9)]).encode();
+        let expected = metadata(&[(10, 30, 5), (30, 30, 5), (30, 40, 5), (40, 41, 9)]);
+        assert_eq!(AppendTimeMetadata::decode(&encoded), Some(expected));
+    }
 }

@@ -444,3 +444,18 @@ fn a_compacted_log_whose_start_was_not_saved_does_not_pass_for_whole() {
     story.restart(Crash::Process);
     assert_eq!(story.window(), (401, Some(1_001)));
 }
+
+/// A read from the tier adds its own spans to the metadata of an empty range.
+#[test]
+fn an_empty_range_within_a_span_has_no_append_times() {
+    let mut story = Story::new(config(true));
+    story.put(1, None);
+    story.now_ms -= 1;
+    story.put(2, None);
+    let spans = |from, end| {
+        let offsets = Offset(from)..Offset(end);
+        story.log.timeline().append_metadata(&offsets).spans
+    };
+    assert_eq!((spans(1, 2)[0].from, spans(1, 2).len()), (Offset(0), 1));
+    assert_eq!(spans(1, 1), []);
+}

@@ -233,6 +233,7 @@ impl Memory {
 
     fn append_metadata(&self, offsets: &Range<Offset>, spans: &[Span]) -> AppendTimeMetadata {
         let is_compacted = !offsets.is_empty() && offsets.start < self.compaction.below;
+        let spans = if offsets.is_empty() { &[] } else { spans };
         let spans = &spans[spans.partition_point(|span| is_below(span, offsets.start))..];
         AppendTimeMetadata {
             deletion: self.deletion,
