@@ -201,7 +201,8 @@ impl Cluster {
     }
 }
 
-fn places_at(bootstrap: &str, topic: &str) -> Result<Vec<Place>> {
+/// Returns the leader and the ISR of each partition, as the bootstrap broker reports them.
+pub fn places_at(bootstrap: &str, topic: &str) -> Result<Vec<Place>> {
     let consumer = client::consumer(bootstrap, &[])?;
     let metadata = consumer.fetch_metadata(Some(topic), METADATA_MAX)?;
     let topic = metadata.topics().first().context("the topic")?;

@@ -3,7 +3,7 @@
 //! and the replicas must be byte-identical.
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_compat_tests::cluster::Cluster;
+use ottla_compat_tests::cluster::{Cluster, places_at};
 use ottla_compat_tests::numbers::{self, PARTITIONS, TOPIC};
 use ottla_compat_tests::rust_client::{self as client, Producer};
 use ottla_compat_tests::wire::{self, Raw};
@@ -232,10 +232,12 @@ fn controllers_may_be_apart_and_a_topic_gets_more_replicas() -> Result<()> {
         Ok(said)
     };
     ok(&["topic", "alter", "t", "--replicas", "2"])?;
-    let both_have_it = || Ok::<_, anyhow::Error>(ottla(&bootstrap, &["cluster", "health"])?.0 == 0);
+    // Health accepts a new replica that is still copying, so only the ISR shows that it is done.
     until_true("the second replicas are in sync", || {
-        Ok(both_have_it()? && ok(&["topic", "describe", "t"])?.contains("0,0"))
+        let places = places_at(&bootstrap, "t")?;
+        Ok(places.iter().filter(|it| it.in_sync.len() == 2).count() == 2)
     })?;
+    eventually(|| ok(&["cluster", "health"]))?;
     let digest = ok(&["topic", "digest", "t", "-o", "csv"])?;
     ensure!(
         digest.matches("SAME").count() == 4 && digest.contains(",500,"),
