@@ -2,8 +2,9 @@
 
 use anyhow::{Context as _, Result};
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use socket2::{Domain, Socket, Type};
 use std::collections::VecDeque;
-use std::net::{TcpListener, UdpSocket};
+use std::net::UdpSocket;
 use std::sync::{Mutex, PoisonError};
 
 /// The lowest port that is handed out. Browsers refuse port 10080.
@@ -48,13 +49,18 @@ pub fn free_ports(offsets: &[u16]) -> Result<u16> {
 
 fn reserve(port: u16) -> Option<UdpSocket> {
     let reservation = UdpSocket::bind(("127.0.0.1", port)).ok()?;
-    TcpListener::bind(("127.0.0.1", port)).ok()?;
+    // The probe must not listen. A process that another thread is starting holds a copy of it for a
+    // moment, and a listening copy would keep the test's server from binding.
+    let probe = Socket::new(Domain::IPV4, Type::STREAM, None).ok()?;
+    probe.set_reuse_address(true).ok()?;
+    probe.bind(&reservation.local_addr().ok()?.into()).ok()?;
     Some(reservation)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::net::TcpListener;
 
     #[test]
     fn a_port_cannot_be_reserved_twice_and_a_server_can_listen_on_it() {
@@ -62,5 +68,24 @@ mod tests {
         assert!(reserve(port).is_none());
         TcpListener::bind(("127.0.0.1", port)).unwrap();
         assert!(reserve(free_ports(&[0, 100]).unwrap() + 100).is_none());
+    }
+
+    #[test]
+    fn a_server_can_listen_on_a_port_while_another_thread_starts_processes() {
+        let starter = std::thread::spawn(|| {
+            for _ in 0..200 {
+                std::process::Command::new("true").status().unwrap();
+            }
+        });
+        let reserved = (LOWEST..LOWEST + 1_000).cycle().filter_map(reserve);
+        for reservation in reserved.take_while(|_| !starter.is_finished()) {
+            TcpListener::bind(reservation.local_addr().unwrap()).unwrap();
+        }
+    }
+
+    #[test]
+    fn a_port_with_a_listener_is_not_reserved() {
+        let server = TcpListener::bind(("127.0.0.1", 0)).unwrap();
+        assert!(reserve(server.local_addr().unwrap().port()).is_none());
     }
 }
