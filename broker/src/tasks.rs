@@ -79,13 +79,23 @@ pub const TASKS: &[TaskSpec<TaskContext>] = &[
     },
     TaskSpec {
         name: "flush",
-        duty: "Runs the other syncs, checkpoints and deletions. Each directory has its threads.",
+        duty: "Runs the other syncs and the checkpoints. Each directory has its threads.",
         kind: Kind::Core,
         build: flushers,
     },
     TaskSpec {
+        name: "delete",
+        duty: "Removes old segments and deleted logs in steps, in each log directory.",
+        kind: Kind::Core,
+        build: |it| {
+            let replicas = &it.broker.replicas;
+            let queues = 0..replicas.flush.lines();
+            Vec::from_iter(queues.flat_map(|queue| one(replicas.deletion_task(queue))))
+        },
+    },
+    TaskSpec {
         name: "write-back",
-        duty: "Starts the write-back of appended data early, in each log directory.",
+        duty: "Writes segments back steadily, largest first, in each log directory.",
         kind: Kind::Core,
         build: |it| it.per_dir(|dir| it.broker.replicas.write_back_task(dir)),
     },

@@ -4,21 +4,23 @@
 //! next sync, so the number of syncs depends on the speed of the disk and not on the number of
 //! requests. Small flushes of all partitions of a directory share one sync of its journal
 //! (`flusher/journal.rs`), which has its own thread. Large flushes sync their own segments side by
-//! side (`flusher/pool.rs`). The remaining threads run the small flushes that the journal cannot
-//! take, and other work that may block on the disk, such as the removal of deleted logs.
+//! side (`flusher/pool.rs`). Deletions have a thread, because they take their time. The remaining
+//! threads run the small flushes that the journal cannot take, and other work that may block on the
+//! disk.
 //!
 //! A thread that has several flushes (a round) starts the write-back of all of them before it waits
-//! for the first, and notifies each partition as soon as its sync ends.
+//! for the first, and notifies each partition as soon as its sync ends. More than a small flush is
+//! written back under the permits of the disk's scheduler. The sync that follows needs no permit,
+//! so the syncs of many logs share one commit of the file system.
 //!
 //! Each log directory has its own queue and threads, so a slow or stalled disk does not delay the
 //! partitions of other disks. With several directories, a last queue carries work that belongs to
 //! no directory, such as taking the partitions of a failed directory offline.
 //!
-//! Early write-back has a separate queue and thread for each directory. It waits for the disk in
-//! order to know which data is clean, and no sync may wait behind it.
+//! Early write-back (`flusher/write_back.rs`) has a thread in each directory.
 //!
-//! The queues own no threads: [`JournalTask`], [`LargeFlushTask`], [`FlushTask`] and
-//! [`WriteBackTask`] work on them.
+//! The queues own no threads: [`JournalTask`], [`LargeFlushTask`], [`FlushTask`], [`DeletionTask`]
+//! and [`WriteBackTask`] work on them.
 
 mod checkpoints;
 mod journal;
@@ -27,20 +29,20 @@ mod queue;
 mod round;
 mod submission;
 mod task;
+mod write_back;
 
-use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use ottla_metrics::Metrics;
 use ottla_storage::disk::{Disk, is_out_of_descriptors};
-use ottla_storage::log::OldFiles;
+use ottla_storage::log::{OldFiles, remove_folder};
+use ottla_storage::scheduler::{Class, WriteBack};
 
 use crate::clock::Clock;
-use crate::log_dirs::{LogDir, LogDirs};
+use crate::log_dirs::{DiskSpace, LogDir, LogDirs};
 use crate::partition::state::FlushDue;
-use crate::partition::{Flush, Partition, PartitionWriteBack, Replicated};
+use crate::partition::{Flush, Partition, Replicated};
 use crate::sync::Mutex;
 use crate::task::Notifier;
 pub use checkpoints::CheckpointGroup;
@@ -51,7 +53,8 @@ pub use queue::Lane;
 use queue::Queue;
 pub use round::Round;
 pub use submission::Submission;
-pub use task::{FlushTask, JournalTask, WriteBackTask};
+pub use task::{DeletionTask, FlushTask, JournalTask, WriteBackTask};
+use write_back::Backlog;
 
 /// The minimum interval between warnings about a lack of file descriptors or disk space.
 const WARN_EVERY: Duration = Duration::from_secs(10);
@@ -66,6 +69,8 @@ pub enum Job {
     Commit(Arc<LogDir>),
     /// A flush that was started for the journal but not accepted by it, and needs its own sync.
     Sync(Arc<Partition>, Box<Flush>),
+    /// A sync of the segments that the directory's sealed journal file covers.
+    Recycle(Arc<LogDir>),
     /// A flush, plus the files that let recovery start from this point.
     Checkpoint(Arc<Partition>),
     /// Checkpoints of many logs, which share their syncs.
@@ -87,13 +92,9 @@ pub enum Job {
 struct DirQueue {
     queue: Mutex<Queue>,
     due: Mutex<Due>,
-    /// The number of running flushes that sync their own files instead of the journal.
-    own_syncs: AtomicUsize,
-    write_backs: Mutex<VecDeque<(Arc<Partition>, PartitionWriteBack)>>,
+    backlog: Mutex<Backlog>,
     /// One notifier for each [`Lane`].
-    notifiers: [Arc<Notifier>; 3],
-    /// It is set once a task serves `write_backs`. Until then the caller does the work.
-    has_write_back_task: AtomicBool,
+    notifiers: [Arc<Notifier>; Lane::ALL.len()],
     write_back_notifier: Arc<Notifier>,
 }
 
@@ -121,8 +122,6 @@ pub struct FlushQueue {
     dirs: LogDirs,
     /// The number of threads that serve [`Lane::General`] in each log directory.
     pub threads: usize,
-    /// A flush of more bytes is large. The simulator lowers it, because its batches are tiny.
-    pub small_bytes_max: AtomicU32,
     /// The time of the last warning about a lack of file descriptors or disk space.
     last_warning: Mutex<Option<Instant>>,
     clock: Arc<dyn Clock>,
@@ -146,7 +145,6 @@ impl FlushQueue {
             lines: (0..lines).map(|_| Arc::default()).collect(),
             dirs: dirs.clone(),
             threads,
-            small_bytes_max: AtomicU32::new(journal::SMALL_BYTES_MAX),
             last_warning: Mutex::new(None),
             clock,
             metrics,
@@ -157,38 +155,6 @@ impl FlushQueue {
     /// there are several directories.
     pub fn lines(&self) -> usize {
         self.lines.len()
-    }
-
-    /// Queues the early write-back of a byte range.
-    pub fn write_back(&self, partition: &Arc<Partition>, write_back: PartitionWriteBack) {
-        let number = self.line_of(&partition.log_dir());
-        let line = &self.lines[number];
-        let queued = (Arc::clone(partition), write_back);
-        line.write_backs.lock().push_back(queued);
-        if line.has_write_back_task.load(Ordering::Acquire) {
-            line.write_back_notifier.notify();
-        } else {
-            self.run_write_backs_of(number);
-        }
-    }
-
-    /// Executes the queued write-backs in order. Returns false if there were none.
-    fn run_write_backs_of(&self, line: usize) -> bool {
-        let queued = std::mem::take(&mut *self.lines[line].write_backs.lock());
-        for (_, write_back) in &queued {
-            if let Err(error) = write_back.work.start() {
-                tracing::debug!(%error, "could not start the write-back of preallocated zeros");
-            }
-        }
-        for (partition, write_back) in &queued {
-            // A write error surfaces at the next sync. Until then the bytes just stay in the dirty
-            // budget.
-            match write_back.work.finish() {
-                Ok(()) => partition.wrote_back(write_back),
-                Err(error) => tracing::debug!(%error, "a write-back failed"),
-            }
-        }
-        !queued.is_empty()
     }
 
     pub fn push(&self, job: Job) {
@@ -228,7 +194,7 @@ impl FlushQueue {
             | Job::Sync(partition, _)
             | Job::Checkpoint(partition) => self.line_of(&partition.log_dir()),
             Job::Checkpoints(group) => self.line_of(&group.dir),
-            Job::Commit(dir) => self.line_of(dir),
+            Job::Commit(dir) | Job::Recycle(dir) => self.line_of(dir),
             Job::RemoveFiles(old) => of_disk(old.disk()),
             Job::RemoveDir { disk, .. } => of_disk(disk),
             Job::Call { place, .. } => place.as_ref().map_or(last, |dir| self.line_of(dir)),
@@ -237,8 +203,8 @@ impl FlushQueue {
 
     /// Arranges the disk work for batches that were copied from a leader or a mirror's source.
     pub fn arrange_replicated(&self, partition: &Arc<Partition>, done: Replicated) {
-        for write_back in done.write_backs {
-            self.write_back(partition, write_back);
+        if let Some(dirtied) = done.dirtied {
+            self.write_back(partition, dirtied);
         }
         if done.rolled {
             self.push(Job::Checkpoint(Arc::clone(partition)));
@@ -341,23 +307,34 @@ impl FlushQueue {
                     self.finish_commit(commit, None);
                 }
             }
+            Job::Recycle(dir) => self.recycle(&dir),
             Job::Sync(partition, flush) => self.flush(&partition, *flush),
             Job::Flush(partition) | Job::LargeFlush(partition) => {
                 begin_and_flush(partition, Partition::begin_flush)
             }
             Job::Checkpoint(partition) => begin_and_flush(partition, Partition::begin_checkpoint),
             Job::Checkpoints(group) => self.run_checkpoints(*group),
+            Job::RemoveFiles(_) | Job::RemoveDir { .. } => self.delete(job, &|| true),
+            Job::Call { work, .. } => work(),
+        }
+    }
+
+    /// Runs a deletion. It waits for its turns on the disk until `is_urgent` or space is low.
+    fn delete(&self, job: Job, is_urgent: &dyn Fn() -> bool) {
+        let dir = self.dirs.iter().nth(self.line_for(&job));
+        let is_urgent = || is_urgent() || dir.is_none_or(|dir| dir.space.state() != DiskSpace::Ok);
+        match job {
             Job::RemoveFiles(old) => {
-                if let Err(error) = old.remove() {
+                if let Err(error) = old.remove_in_steps(&is_urgent) {
                     tracing::warn!(?old, %error, "could not delete the files of old segments");
                 }
             }
             Job::RemoveDir { disk, path } => {
-                if let Err(error) = disk.remove_dir_all(&path) {
+                if let Err(error) = remove_folder(&*disk, &path, &is_urgent) {
                     tracing::warn!(path, %error, "could not remove the folder of a deleted log");
                 }
             }
-            Job::Call { work, .. } => work(),
+            _ => unreachable!("the lane of deletions has no other job"),
         }
     }
 
@@ -394,9 +371,23 @@ impl FlushQueue {
     }
 
     /// Runs a flush and completes it. Returns the partition's next flush.
-    fn sync(&self, partition: &Partition, flush: Flush) -> FlushDue {
+    fn sync(&self, partition: &Partition, mut flush: Flush) -> FlushDue {
         let began = self.clock.now();
-        let result = flush.run();
+        let dir = partition.log_dir();
+        let dirty = std::mem::take(&mut flush.dirty);
+        let class = match flush.is_checkpoint() {
+            true => Class::WriteBack,
+            false => Class::LargeFlush,
+        };
+        // On an idle disk the sync writes the bytes itself, which saves system calls.
+        let bytes: u64 = dirty.iter().map(WriteBack::len_bytes).sum();
+        let scheduler = dir.disk.scheduler();
+        let permit = (bytes > 0).then(|| scheduler.acquire_if_idle(class, bytes));
+        if let Some(None) = permit {
+            self.write_ranges(class, dirty);
+        }
+        let result = dir.while_syncing(|| flush.run());
+        drop(permit);
         let took = self.clock.now().saturating_duration_since(began);
         let has_failed = self.report(partition, &flush, &result);
         self.metrics.flush(took, !has_failed);

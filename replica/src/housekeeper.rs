@@ -360,7 +360,8 @@ impl LogMaintenance {
             due.push(partition);
         }
         let flush = &self.parts.flush;
-        for dir in &dirs {
+        // On a slow disk, the checkpoints that an earlier call queued may still be waiting.
+        for dir in dirs.iter().filter(|dir| !flush.has_checkpoints(dir)) {
             let here: Vec<_> = due.extract_if(.., |one| one.is_in(dir)).collect();
             flush.push_checkpoints(dir, &here, Partition::begin_checkpoint);
         }

@@ -16,6 +16,7 @@
 
 mod archived_topics;
 pub mod assignments;
+pub mod blocking;
 mod checkpoints;
 pub mod cleaner;
 pub mod clock;

@@ -75,6 +75,8 @@ pub struct LogDir {
     pub(crate) checkpointing: Mutex<BTreeMap<&'static str, u64>>,
     /// The number of partitions that are in this directory or being moved to it.
     replicas: AtomicUsize,
+    /// The number of running syncs of logs' own files, each of which makes the file system commit.
+    running_syncs: AtomicUsize,
     /// Set if a log in this directory could not be closed.
     unclean: AtomicBool,
     failure: OnceLock<String>,
@@ -126,6 +128,7 @@ impl LogDir {
             broker_epoch: OnceLock::new(),
             checkpointing: Mutex::default(),
             replicas: AtomicUsize::new(0),
+            running_syncs: AtomicUsize::new(0),
             unclean: AtomicBool::new(false),
             failure: OnceLock::new(),
             on_disk_failure: OnceLock::new(),
@@ -245,6 +248,20 @@ impl LogDir {
     /// Whether a request or a probe has found the disk to be stalled.
     pub fn is_hung(&self, now: Instant) -> bool {
         self.hang.hangs() || self.watchdog.has_expired(now)
+    }
+
+    /// Whether an append may wait for a commit of the file system that queues behind other work.
+    pub(crate) fn appends_may_wait(&self) -> bool {
+        self.running_syncs.load(Ordering::Relaxed) > 0
+            && self.disk.scheduler().in_flight_bytes() > 0
+    }
+
+    /// Runs syncs of logs' own files.
+    pub(crate) fn while_syncing<T>(&self, sync: impl FnOnce() -> T) -> T {
+        self.running_syncs.fetch_add(1, Ordering::Relaxed);
+        let result = sync();
+        self.running_syncs.fetch_sub(1, Ordering::Relaxed);
+        result
     }
 
     /// Acquires a permit for a network thread to block on this disk. Returns `None` if the disk is

@@ -16,6 +16,7 @@ use ottla_protocol::types::{Offset, TopicPartition};
 use ottla_storage::disk::{RecordData, is_out_of_descriptors};
 use ottla_storage::layout;
 use ottla_storage::log::{Log, LogError, remove_copy_marker};
+use ottla_storage::scheduler::{self, Class};
 use parking_lot::Mutex;
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -309,6 +310,8 @@ impl Move<'_> {
         to.admit(bytes.len() as u64)?;
         let from = copy.log_end_offset();
         let copied = copy.append_copies(&bytes, self.task.clock.wall_ms())?;
+        // The copy's next sync reports any failure.
+        let _ = scheduler::write_back(Class::Move, copy.take_dirty(u64::MAX), None);
         let timeline = self.partition.timeline()?;
         copy.inherit(&timeline.append_metadata(&(from..copy.log_end_offset())));
         copy.timeline().write()?;
@@ -442,7 +445,10 @@ fn bytes_of(data: &[RecordData]) -> io::Result<Vec<u8>> {
     for part in data {
         match part {
             RecordData::Bytes(part) => bytes.extend_from_slice(part),
-            RecordData::File(range) => bytes.extend_from_slice(&range.read()?),
+            RecordData::File(range) => {
+                range.load(Class::Move);
+                bytes.extend_from_slice(&range.read()?);
+            }
         }
     }
     Ok(bytes)

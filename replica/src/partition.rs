@@ -91,7 +91,7 @@ pub use reading::{
 pub use retaining::RetentionCheck;
 pub use tiering::{TierView, TieredRead};
 pub use transactions::{Epochs, Guard, TransactionStatus};
-pub use writing::{Appended, Flush, PartitionWriteBack, flush_policy};
+pub use writing::{Appended, Dirtied, Flush, flush_policy};
 
 /// The reason why a partition operation failed.
 #[derive(Debug, thiserror::Error)]
@@ -507,7 +507,9 @@ impl Partition {
 
     #[cold]
     fn lock_with_timeout(&self) -> Option<MutexGuard<'_, Inner>> {
-        self.place.load_full().lock(&self.inner)
+        // The holder may be an append that waits for the disk.
+        let dir = self.place.load_full();
+        crate::blocking::run_if(dir.appends_may_wait(), || dir.lock(&self.inner))
     }
 
     #[cold]

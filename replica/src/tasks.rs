@@ -7,7 +7,7 @@ use crate::assignments::MetadataApplier;
 use crate::cleaner::CleanerTask;
 use crate::cold_reads::ColdReadTask;
 use crate::fetcher::FetcherParts;
-use crate::flusher::{FlushTask, JournalTask, LargeFlushTask, WriteBackTask};
+use crate::flusher::{DeletionTask, FlushTask, JournalTask, LargeFlushTask, WriteBackTask};
 use crate::housekeeper::{LogMaintenance, MaintenanceParts};
 use crate::log_dirs::{DiskProbeTask, DiskQueueTask, LogDir};
 use crate::manager::ReplicaManager;
@@ -54,9 +54,13 @@ impl ReplicaManager {
         LargeFlushTask::new(Arc::clone(&self.flush), self.flush.line_of(dir))
     }
 
-    /// From now on early write-back in `dir` waits for the returned task.
-    pub fn write_back_task(&self, dir: &LogDir) -> WriteBackTask {
-        WriteBackTask::new(Arc::clone(&self.flush), self.flush.line_of(dir))
+    /// Builds a task for the deletions of one flush queue.
+    pub fn deletion_task(&self, queue: usize) -> DeletionTask {
+        with_parts!(self => DeletionTask { flush; queue: queue })
+    }
+
+    pub fn write_back_task(&self, dir: &Arc<LogDir>) -> WriteBackTask {
+        with_parts!(self => WriteBackTask { flush; dir: Arc::clone(dir) })
     }
 
     /// From now on metadata changes that touch `dir` wait for the returned task.

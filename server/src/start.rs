@@ -66,9 +66,9 @@ const PUBLISH_STEP: Duration = Duration::from_millis(2);
 /// After publishing the opened logs, wait this many times as long as that took, which limits the
 /// share of time spent on publishing.
 const PUBLISH_PART: u32 = 20;
-/// With several log directories, the number of threads that read file chunks into memory for
-/// sending. It is large so that one stalled disk cannot occupy all of them.
-const COLD_PARTS_MAX: usize = 256;
+/// The number of threads that read file chunks into memory for sending, or that stand in for a
+/// network thread during an append. It is large so that one stalled disk cannot occupy all of them.
+const BLOCKING_THREADS_MAX: usize = 256;
 /// With several log directories, a disk is considered stalled if a write to the page cache takes
 /// longer than this.
 const STALL_TIMEOUT: Duration = Duration::from_millis(500);
@@ -599,19 +599,17 @@ fn network_threads(config: &Config) -> usize {
     }
 }
 
-/// Builds the network threads and their on-demand pool for cold reads. With several log
+/// Builds the network threads and their on-demand pool for disk waits. With several log
 /// directories there is one extra network thread, so that at least one is never blocked on a
 /// stalled disk.
 fn network_runtime(broker: &Broker) -> io::Result<Runtime> {
     let has_several_dirs = broker.replicas.log_dirs.are_several();
-    let blocking = if has_several_dirs {
-        COLD_PARTS_MAX
-    } else {
-        broker.config.io_threads.max(1)
-    };
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(network_threads(&broker.config) + usize::from(has_several_dirs))
-        .max_blocking_threads(blocking)
+        .max_blocking_threads(BLOCKING_THREADS_MAX)
+        .on_thread_start(|| {
+            ottla_replica::blocking::install(|work| tokio::task::block_in_place(work))
+        })
         .thread_name("net")
         .enable_all()
         .build()

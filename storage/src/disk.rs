@@ -36,6 +36,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_protocol::frame::Body;
 
+use crate::scheduler::{self, Class, Scheduler, WITHOUT_DEVICE};
+
 mod absent;
 mod budget;
 mod lock;
@@ -159,6 +161,9 @@ pub trait Disk: Send + Sync + 'static {
     fn free_bytes(&self) -> io::Result<u64>;
     /// The size of the whole file system.
     fn total_bytes(&self) -> io::Result<u64>;
+    fn scheduler(&self) -> &Scheduler {
+        &WITHOUT_DEVICE
+    }
 }
 
 /// Removes everything in a directory, in the order of the names.
@@ -235,8 +240,22 @@ pub trait DiskFile: Send + Sync + 'static {
     /// large enough and the system allows it, and copied otherwise. Fails with `UnexpectedEof` if
     /// the range extends past the end of the file.
     fn view(&self, range: Range<u64>) -> io::Result<Bytes>;
-    /// Whether the range appears to be cached, judging by probes. Returns `true` if unknown.
+    /// Whether the whole range is cached. It starts no read, and returns `true` if unknown.
     fn is_resident(&self, range: Range<u64>) -> bool;
+    /// Reads a range into the cache and waits for that. This is a hint.
+    fn load(&self, _range: Range<u64>) {}
+    /// Stops the kernel's read-ahead for this file, which would run on whichever thread reads next
+    /// and without a permit. The readers then use [`scheduler::load_ahead`].
+    fn stop_read_ahead(&self) {}
+    /// Whether the file has no name, and nobody in any process has it open except through this
+    /// handle. Only for a handle returned by [`DiskFile::pin`].
+    fn is_unreachable(&self) -> bool {
+        false
+    }
+    /// Returns the scheduler of the file's disk.
+    fn scheduler(&self) -> &Scheduler {
+        &WITHOUT_DEVICE
+    }
     /// Enables or disables direct I/O, if the file system supports it. Reads and writes must then
     /// be page-aligned, in memory too. Only for a pinned file that is not shared.
     fn set_direct(&self, _is_direct: bool) {}
@@ -282,6 +301,11 @@ impl FileRange {
     /// Returns a copy of the range's bytes. Fails with `UnexpectedEof` if the file was truncated.
     pub fn read(&self) -> io::Result<Bytes> {
         read_exact_at(&*self.file, self.range())
+    }
+
+    /// Reads the range into the cache when `class` has its turn, unless it is there already.
+    pub fn load(&self, class: Class) {
+        scheduler::load_ahead(class, &*self.file, self.range());
     }
 }
 

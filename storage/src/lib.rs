@@ -18,4 +18,5 @@ pub mod journal;
 pub mod layout;
 pub mod lazy;
 pub mod log;
+pub mod scheduler;
 mod sync;

@@ -44,6 +44,7 @@ mod cold;
 pub mod compact;
 mod control;
 mod copy;
+mod dirty;
 mod epochs;
 mod error;
 mod headers;
@@ -79,7 +80,7 @@ mod zeros;
 #[cfg(test)]
 mod tests;
 
-pub use append::{AppendAt, Appended, Origin, WriteBack};
+pub use append::{AppendAt, Appended, Origin};
 pub use checkpoint::FlushWork;
 pub use cold::{ColdRead, Resident, Stamp};
 pub use control::{Marker, ended_transaction};
@@ -100,7 +101,7 @@ pub use producers::{ProducerBatch, ProducerEntry, ProducerError, Producers};
 pub use read::LogRead;
 pub use records::{RecordValidator, Sender};
 pub use report::{Damage, DamageKind, RecoveryReport};
-pub use retain::{Expired, OldFiles, Reason, Retention};
+pub use retain::{Expired, OldFiles, Reason, Retention, remove_folder};
 pub use scrub::{DamagedRange, ScrubWork, Scrubbed};
 pub use tail::TailBudget;
 pub use tiered::{TailSize, TierBoundary, TieredTransaction};
@@ -247,8 +248,8 @@ pub struct Log {
     snapshots: Lazy<BTreeSet<Offset>>,
     /// Producer snapshots taken at segment rolls, to be written by the next checkpoint.
     pending_snapshots: Lazy<Vec<(Offset, Vec<u8>)>>,
-    /// The position in the active segment up to which write-back has been requested.
-    written_back: u32,
+    /// The bytes at the end of the log that are neither synced nor handed to write-back.
+    dirty_bytes: u32,
     /// Held while files other than segments are written. It contains the files' generation, so that
     /// a checkpoint superseded by a truncation or by compaction writes nothing.
     writer: LazyLock<Arc<Mutex<Writer>>>,
@@ -340,7 +341,7 @@ impl Log {
             directory: Lazy::default(),
             snapshots: Lazy::default(),
             pending_snapshots: Lazy::default(),
-            written_back: 0,
+            dirty_bytes: 0,
             writer: LazyLock::new(|| Arc::new(Mutex::new(Writer::default()))),
             begun: parking_lot::Mutex::default(),
             generation: 0,

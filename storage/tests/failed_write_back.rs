@@ -12,13 +12,14 @@ use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use ottla_storage::disk::{Budget, RealDisk};
 use ottla_storage::log::{AppendAt, Log, LogConfig, Origin};
+use ottla_storage::scheduler::{Class, write_back};
 
 const TEST: &str = "failed_write_back::a_write_back_that_failed_is_not_forgotten_by_the_next_sync";
 /// The directory of the traced process, and whether its log must end up poisoned.
 const ROOT: &str = "OTTLA_TEST_ROOT";
 const POISONED: &str = "OTTLA_TEST_POISONED";
 
-/// Appends until a range is due for write-back, writes it back, and syncs.
+/// Appends a batch, writes it back, and syncs.
 fn write_back_and_sync(root: &Path) -> Log {
     let disk = RealDisk::open(root, &Budget::new(10, 10)).unwrap();
     let config = LogConfig::default();
@@ -28,15 +29,11 @@ fn write_back_and_sync(root: &Path) -> Log {
         now_ms: 1,
         origin: Origin::Coordinator,
     };
-    let write_back = loop {
-        let mut builder = BatchBuilder::new();
-        builder.append(1, None, Some(&[7; 1_000_000]), &[]);
-        let appended = log.append(builder.build().unwrap(), &at).unwrap();
-        if let Some(write_back) = appended.write_back {
-            break write_back;
-        }
-    };
-    assert!(write_back.finish().is_err(), "strace lets it fail");
+    let mut builder = BatchBuilder::new();
+    builder.append(1, None, Some(&[7; 1_000_000]), &[]);
+    log.append(builder.build().unwrap(), &at).unwrap();
+    let written = write_back(Class::WriteBack, log.take_dirty(u64::MAX), None);
+    assert!(written.is_err(), "strace lets it fail");
     let work = log.begin_flush();
     let result = work.run();
     log.finish_flush(work, result);

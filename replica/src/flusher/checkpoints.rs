@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ottla_os::release_free_memory;
+use ottla_storage::scheduler::Class;
 
 use super::round::Begun;
 use super::{FlushQueue, Job};
@@ -45,6 +46,7 @@ impl FlushQueue {
     }
 
     pub(super) fn run_checkpoints(&self, group: CheckpointGroup) {
+        self.drain_backlog(&group.dir);
         let mut begun = Begun::new();
         let mut bytes = 0;
         for partition in group.partitions {
@@ -59,11 +61,11 @@ impl FlushQueue {
             bytes += flush.checkpoint_bytes();
             begun.push((partition, flush));
             if bytes >= GROUP_BYTES_MAX {
-                self.run_together(std::mem::take(&mut begun));
+                self.run_together(&group.dir, std::mem::take(&mut begun));
                 bytes = 0;
             }
         }
-        self.run_together(begun);
+        self.run_together(&group.dir, begun);
         // Each thread that has run a full group would keep megabytes of freed memory.
         if group.is_among_many && !self.has_checkpoints(&group.dir) {
             release_free_memory();
@@ -72,9 +74,14 @@ impl FlushQueue {
 
     /// Only failures count in the metrics of flushes, because the time of a group is not that of a
     /// sync.
-    fn run_together(&self, begun: Begun) {
+    fn run_together(&self, dir: &LogDir, mut begun: Begun) {
         let began = self.clock.now();
-        let results = Flush::run_together(begun.iter().map(|(_, flush)| flush));
+        let dirty = begun
+            .iter_mut()
+            .flat_map(|(_, flush)| flush.dirty.drain(..));
+        self.write_ranges(Class::WriteBack, dirty.collect());
+        let flushes = begun.iter().map(|(_, flush)| flush);
+        let results = dir.while_syncing(|| Flush::run_together(flushes));
         let took = self.clock.now().saturating_duration_since(began);
         for ((partition, flush), result) in begun.into_iter().zip(results) {
             if self.report(&partition, &flush, &result) {

@@ -4,28 +4,21 @@
 //! what the journal accepts with a single sync, and queues the rest as separate flushes. Partitions
 //! that become due in the meantime wait for the job's next run and wake no thread. A flush that is
 //! known to be too large for the journal does not enter the list, and so waits for no commit.
+//! The disk's scheduler says how large the others may be.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use ottla_storage::disk::is_out_of_descriptors;
 use ottla_storage::journal::COMMIT_BYTES_MAX;
+use ottla_storage::scheduler::{Load, SMALL_BYTES};
 
 use super::round::Begun;
 use super::{DirQueue, FlushQueue, Job, Lane, Submission, submission};
 use crate::log_dirs::LogDir;
 use crate::partition::{Flush, Partition};
 
-/// Up to this many partitions can sync in parallel in about the time of one. The count includes
-/// partitions that are waiting for a commit and those being synced.
-const FEW: usize = 4;
-/// While few partitions are busy, a larger flush syncs its own segment instead of the journal, so
-/// that bulk data is written only once.
-pub(super) const SMALL_BYTES_MAX: u32 = 16 << 10;
-/// While many partitions are busy, the journal takes flushes that are this many times larger.
-const FACTOR_OF_MANY: u32 = 16;
 /// While both files of the journal are full, small flushes sync their own segments only if each
 /// thread then has at most this many to run. A longer queue is slower than the one `syncfs` that
 /// frees a file, and competes with it for the disk.
@@ -34,7 +27,8 @@ const OWN_SYNCS_PER_THREAD_MAX: usize = 16;
 /// A partition that asks for a commit.
 pub(super) struct DueFlush {
     partition: Arc<Partition>,
-    /// Whether the journal takes the flush only while many partitions are busy.
+    /// Its unflushed bytes when it asked, or 0 if they are unknown.
+    bytes: u64,
     is_large: bool,
 }
 
@@ -42,10 +36,13 @@ pub(super) struct DueFlush {
 struct Waiting {
     small: VecDeque<Arc<Partition>>,
     large: VecDeque<Arc<Partition>>,
+    /// The bytes of the flushes that have been added since the last commit began.
+    new_bytes: u64,
 }
 
 impl Waiting {
     fn push(&mut self, flush: DueFlush) {
+        self.new_bytes += flush.bytes;
         if flush.is_large {
             self.large.push_back(flush.partition)
         } else {
@@ -57,10 +54,10 @@ impl Waiting {
         self.small.len() + self.large.len()
     }
 
-    /// Takes the next partition for a commit that has `bytes` so far. Small flushes fill the first
-    /// half and large ones the second, so that neither kind waits for a backlog of the other.
-    fn pop(&mut self, bytes: u64) -> Option<Arc<Partition>> {
-        if bytes < COMMIT_BYTES_MAX / 2 {
+    /// Takes the next partition for a commit. Small flushes fill its first half and large ones the
+    /// second, so that neither kind waits for a backlog of the other.
+    fn pop(&mut self, is_first_half: bool) -> Option<Arc<Partition>> {
+        if is_first_half {
             self.small.pop_front().or_else(|| self.large.pop_front())
         } else {
             self.large.pop_front().or_else(|| self.small.pop_front())
@@ -97,26 +94,13 @@ impl DirQueue {
     /// Adds partitions to the next commit, and starts it unless one is running or nothing waits.
     /// `awake` is as in [`DirQueue::push`].
     pub(super) fn submit(&self, dir: Arc<LogDir>, flushes: Vec<DueFlush>, awake: Option<Lane>) {
-        let mut busy = flushes.len() + self.own_syncs.load(Ordering::Relaxed);
-        if flushes.iter().any(|flush| flush.is_large) {
-            busy += self.queue.lock().large_flushes().waiting;
-        }
         let mut due = self.due.lock();
-        // A commit that started now would only pass the large flushes on.
-        let are_few = !due.has_job && busy + due.waiting.count() <= FEW;
-        let mut own = Vec::new();
-        for flush in flushes {
-            if flush.is_large && are_few {
-                own.push(Job::LargeFlush(flush.partition));
-            } else {
-                due.waiting.push(flush);
-            }
-        }
+        flushes.into_iter().for_each(|one| due.waiting.push(one));
         let starts = !due.has_job && due.waiting.count() > 0;
         due.has_job |= starts;
         drop(due);
-        for job in starts.then_some(Job::Commit(dir)).into_iter().chain(own) {
-            self.push(job, awake);
+        if starts {
+            self.push(Job::Commit(dir), awake);
         }
     }
 }
@@ -160,26 +144,19 @@ impl FlushQueue {
     pub(super) fn push_due(&self, partition: Arc<Partition>, awake: Option<Lane>) {
         let dir = partition.log_dir();
         let line = &self.lines[self.line_of(&dir)];
-        let small_bytes_max = u64::from(self.small_bytes_max.load(Ordering::Relaxed));
+        let small_bytes = dir.disk.scheduler().small_bytes();
         // If the size is unknown, the commit finds it out.
         let bytes = partition.try_unflushed_bytes().unwrap_or(0);
-        if !dir.uses_journal() || bytes > small_bytes_max * u64::from(FACTOR_OF_MANY) {
-            return line.push(self.own_sync(partition, bytes), awake);
+        if !dir.uses_journal() || bytes > Load::journaled_bytes_max(small_bytes) {
+            return line.push(own_sync(partition, bytes, small_bytes), awake);
         }
         let flush = DueFlush {
             partition,
-            is_large: bytes > small_bytes_max,
+            bytes,
+            is_large: bytes > u64::from(small_bytes),
         };
         if let Some(flush) = submission::collect(line, &dir, flush, self.dirs.are_several()) {
             line.submit(dir, vec![flush], awake);
-        }
-    }
-
-    fn own_sync(&self, partition: Arc<Partition>, bytes: u64) -> Job {
-        if bytes > u64::from(self.small_bytes_max.load(Ordering::Relaxed)) {
-            Job::LargeFlush(partition)
-        } else {
-            Job::Flush(partition)
         }
     }
 
@@ -188,20 +165,26 @@ impl FlushQueue {
     pub(super) fn begin_commit(&self, dir: Arc<LogDir>) -> Option<Commit> {
         let line = &self.lines[self.line_of(&dir)];
         let mut rest = self.take_due(line, &dir)?;
-        let busy = rest.count() + line.own_syncs.load(Ordering::Relaxed);
-        let factor = if busy <= FEW { 1 } else { FACTOR_OF_MANY };
-        let max_bytes = self.small_bytes_max.load(Ordering::Relaxed) * factor;
+        let scheduler = dir.disk.scheduler();
+        let load = scheduler.load();
+        let max_bytes = load.journaled_bytes(std::mem::take(&mut rest.new_bytes)) as u32;
+        // The next commit waits for this one, so it is no larger than other work may be.
+        let full_bytes = load.limit_bytes.min(COMMIT_BYTES_MAX);
         let mut begun = Vec::new();
         let mut bytes = 0;
-        while bytes < COMMIT_BYTES_MAX
-            && let Some(partition) = rest.pop(bytes)
+        while bytes < full_bytes
+            && let Some(partition) = rest.pop(bytes < full_bytes / 2)
         {
             if let Some(flush) = partition.begin_journal_flush(&dir, max_bytes) {
                 bytes += flush.journal_bytes();
                 begun.push((partition, flush));
             } else {
                 let unflushed_bytes = partition.unflushed_bytes();
-                self.push(self.own_sync(partition, unflushed_bytes));
+                self.push(own_sync(
+                    partition,
+                    unflushed_bytes,
+                    scheduler.small_bytes(),
+                ));
             }
         }
         Some(Commit { dir, begun, rest })
@@ -210,7 +193,7 @@ impl FlushQueue {
     /// Whether the commit should wait for a full journal instead of passing its flushes on. Larger
     /// flushes do not count, because they run side by side and their data is then written once.
     pub(super) fn waits_for_room(&self, commit: &Commit) -> bool {
-        let is_small = |flush: &Flush| flush.journal_bytes() <= u64::from(SMALL_BYTES_MAX);
+        let is_small = |flush: &Flush| flush.journal_bytes() <= u64::from(SMALL_BYTES);
         let small = commit.begun.iter().filter(|(_, flush)| is_small(flush));
         let small = small.count();
         let line = &self.lines[self.line_of(&commit.dir)];
@@ -237,6 +220,7 @@ impl FlushQueue {
         let mut due = line.due.lock();
         rest.small.append(&mut due.waiting.small);
         rest.large.append(&mut due.waiting.large);
+        rest.new_bytes = due.waiting.new_bytes;
         let is_due_again = rest.count() > 0;
         due.waiting = rest;
         due.has_job = is_due_again;
@@ -247,7 +231,8 @@ impl FlushQueue {
     }
 
     fn commit_begun(&self, dir: &Arc<LogDir>, mut begun: Begun) {
-        let began = self.clock.now();
+        let scheduler = dir.disk.scheduler();
+        let (began, ahead_bytes) = (self.clock.now(), scheduler.in_flight_bytes());
         let committed = Flush::commit(&dir.journal, begun.iter_mut().map(|(_, flush)| flush));
         let took = self.clock.now().saturating_duration_since(began);
         let committed = match committed {
@@ -273,12 +258,15 @@ impl FlushQueue {
             }
         }
         if committed.written_bytes > 0 {
+            scheduler.note_commit(ahead_bytes, committed.written_bytes, took);
             self.metrics.flush(took, true);
             self.metrics.wrote_journal(committed.written_bytes);
         }
         for (partition, flush) in begun {
             if flush.is_journaled() {
+                let dirtied = flush.dirtied();
                 let due = partition.finish_flush(flush, Ok(()), began + took);
+                self.write_back(&partition, dirtied);
                 self.arrange(&partition, due)
             } else {
                 self.push(Job::Sync(partition, Box::new(flush)))
@@ -292,8 +280,12 @@ impl FlushQueue {
     /// Queues a sync of the segments that the directory's sealed journal file covers. It overtakes
     /// other jobs, because the journal needs the file again.
     pub(crate) fn push_recycling(&self, dir: Arc<LogDir>) {
-        let place = Some(Arc::clone(&dir));
-        let work = Box::new(move || match dir.journal.recycle() {
+        self.push_first(Job::Recycle(dir));
+    }
+
+    pub(super) fn recycle(&self, dir: &Arc<LogDir>) {
+        self.drain_backlog(dir);
+        match dir.while_syncing(|| dir.journal.recycle()) {
             Ok(()) => {}
             // Log maintenance retries the sync when it next seals the journal.
             Err(error) if is_out_of_descriptors(&error) => {}
@@ -305,7 +297,14 @@ impl FlushQueue {
                 );
                 dir.report("a sync", &error);
             }
-        });
-        self.push_first(Job::Call { place, work });
+        }
+    }
+}
+
+fn own_sync(partition: Arc<Partition>, bytes: u64, small_bytes: u32) -> Job {
+    if bytes > u64::from(small_bytes) {
+        Job::LargeFlush(partition)
+    } else {
+        Job::Flush(partition)
     }
 }

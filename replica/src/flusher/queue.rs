@@ -8,8 +8,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 
+use ottla_storage::scheduler::SMALL_BYTES;
+
 use super::Job;
-use super::journal::SMALL_BYTES_MAX;
 use super::pool::Demand;
 use crate::partition::Partition;
 
@@ -28,10 +29,12 @@ pub enum Lane {
     Large,
     /// All other jobs, on the directory's share of `ottla.io.threads`.
     General,
+    /// The removal of old segments and deleted logs, on one thread.
+    Deletion,
 }
 
 impl Lane {
-    pub const ALL: [Lane; 3] = [Lane::Journal, Lane::Large, Lane::General];
+    pub const ALL: [Lane; 4] = [Lane::Journal, Lane::Large, Lane::General, Lane::Deletion];
 }
 
 /// Jobs with a sequence number that orders them across all lanes.
@@ -40,11 +43,11 @@ type Jobs = VecDeque<(u64, Job)>;
 #[derive(Default)]
 pub(super) struct Queue {
     /// The waiting jobs of each lane, except checkpoints.
-    lanes: [Jobs; 3],
+    lanes: [Jobs; Lane::ALL.len()],
     checkpoints: Jobs,
     pushed: u64,
     /// The number of rounds that each lane is running.
-    running: [usize; 3],
+    running: [usize; Lane::ALL.len()],
     checkpoints_running: usize,
     /// Flush timers. The sequence number in the key distinguishes equal deadlines.
     pub(super) timers: BTreeMap<(Instant, u64), Arc<Partition>>,
@@ -56,9 +59,8 @@ impl Job {
         match self {
             Job::Commit(_) => Lane::Journal,
             Job::LargeFlush(_) => Lane::Large,
-            Job::Sync(_, flush) if flush.journal_bytes() > u64::from(SMALL_BYTES_MAX) => {
-                Lane::Large
-            }
+            Job::Sync(_, flush) if flush.journal_bytes() > u64::from(SMALL_BYTES) => Lane::Large,
+            Job::RemoveFiles(_) | Job::RemoveDir { .. } => Lane::Deletion,
             _ => Lane::General,
         }
     }

@@ -6,7 +6,8 @@
 //! order.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+
+use ottla_storage::scheduler::Class;
 
 use super::journal::Commit;
 use super::{FlushQueue, Job, Lane, pool};
@@ -33,7 +34,7 @@ enum Work {
 impl FlushQueue {
     pub(super) fn threads_of(&self, lane: Lane) -> usize {
         match lane {
-            Lane::Journal => 1,
+            Lane::Journal | Lane::Deletion => 1,
             Lane::Large => pool::threads_max(self.threads),
             Lane::General => self.threads,
         }
@@ -44,10 +45,7 @@ impl FlushQueue {
         let queue = &self.lines[line].queue;
         let mut jobs = queue.lock().take_round(lane, self.threads_of(lane));
         let work = if jobs.first()?.is_own_sync() {
-            let begun: Begun = jobs.into_iter().filter_map(begin_own_sync).collect();
-            let own_syncs = &self.lines[line].own_syncs;
-            own_syncs.fetch_add(begun.len(), Ordering::Relaxed);
-            Work::OwnSyncs(begun)
+            Work::OwnSyncs(jobs.into_iter().filter_map(begin_own_sync).collect())
         } else {
             match jobs.pop()? {
                 Job::Commit(dir) => Work::Commit(self.begin_commit(dir)),
@@ -60,12 +58,18 @@ impl FlushQueue {
     /// Runs a round, blocking on the disk. The caller must then call [`FlushQueue::start`] for the
     /// same lane, because no other thread is woken for the round's next flush.
     pub fn finish(&self, round: Round) {
+        self.finish_until(round, &|| false);
+    }
+
+    /// Like [`FlushQueue::finish`], but a deletion stops waiting for its turns once `is_stopping`.
+    pub(super) fn finish_until(&self, round: Round, is_stopping: &dyn Fn() -> bool) {
         let Round { line, lane, work } = round;
         let is_checkpoint = matches!(&work, Work::Other(job) if job.is_checkpoint());
         match work {
             Work::Commit(Some(commit)) => self.finish_commit(commit, Some(lane)),
             Work::Commit(None) => {}
             Work::OwnSyncs(begun) => self.run_own_syncs(begun, line, lane),
+            Work::Other(job) if lane == Lane::Deletion => self.delete(job, is_stopping),
             Work::Other(job) => self.run(job),
         }
         self.lines[line].queue.lock().end_round(lane, is_checkpoint);
@@ -81,14 +85,21 @@ impl FlushQueue {
         true
     }
 
-    fn run_own_syncs(&self, begun: Begun, line: usize, lane: Lane) {
+    fn run_own_syncs(&self, mut begun: Begun, line: usize, lane: Lane) {
         let count = begun.len();
         if count > 1 {
-            begun.iter().for_each(|(_, flush)| flush.start());
+            let mut large = Vec::new();
+            for (partition, flush) in &mut begun {
+                if flush.dirty.is_empty() {
+                    flush.start();
+                } else if self.line_of(&partition.log_dir()) == line {
+                    large.append(&mut flush.dirty);
+                }
+            }
+            self.write_ranges(Class::LargeFlush, large);
         }
         for (done, (partition, flush)) in (1..).zip(begun) {
             let due = self.sync(&partition, flush);
-            self.lines[line].own_syncs.fetch_sub(1, Ordering::Relaxed);
             self.after_sync(&partition, due, (done == count).then_some(lane));
             // The partition may have moved before its next flush was queued, to a directory that
             // this thread does not poll. So this check must come afterwards.

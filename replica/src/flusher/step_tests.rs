@@ -14,7 +14,7 @@ use crate::task::{Executor, Helper, Task};
 use crate::testing::{TestReplicas, run_at};
 
 const SMALL: usize = 1_000;
-/// The journal takes this size only while many partitions are busy.
+/// The journal takes this size only while the disk has throughput to spare.
 const MEDIUM: usize = 250_000;
 const LARGE: usize = 300_000;
 
@@ -34,8 +34,11 @@ fn write(test: &TestReplicas, topic: &str, index: i32, bytes: usize) {
         now_ms: 1,
     };
     let appended = partition.append(batch.build().unwrap(), times, None);
-    let due = appended.unwrap().flush;
-    test.replicas.flush.arrange(&partition, due);
+    let appended = appended.unwrap();
+    test.replicas.flush.arrange(&partition, appended.flush);
+    if let Some(dirtied) = appended.dirtied {
+        test.replicas.flush.write_back(&partition, dirtied);
+    }
 }
 
 fn write_bulk(test: &TestReplicas, bytes: usize) {
@@ -132,6 +135,116 @@ fn large_flushes_run_side_by_side_and_a_small_write_waits_for_none_of_them() {
 }
 
 #[test]
+fn medium_batches_wait_for_one_commit_on_an_idle_disk_and_are_written_once_on_a_full_one() {
+    for (partitions, bytes, in_journal) in [
+        (1, 20_000, true),
+        (4, 20_000, true),
+        (4, MEDIUM, true),
+        (64, MEDIUM, false),
+    ] {
+        let test = broker(&[]);
+        let request = Submission::begin();
+        (0..partitions).for_each(|index| write(&test, "bulk", index, bytes));
+        drop(request);
+        step(&test);
+        let journaled = test.replicas.metrics.snapshot().journal_bytes;
+        assert_eq!(journaled > 0, in_journal, "{partitions} {bytes}");
+        if !in_journal {
+            step(&test);
+        }
+        assert_eq!(committed(&test, "bulk", 64), i64::from(partitions));
+    }
+}
+
+#[test]
+fn a_commit_passes_a_large_flush_and_a_deletion_that_wait_for_their_turn() {
+    let test = broker(&[]);
+    let scheduler = test.disk.scheduler();
+    let running = scheduler.acquire(Class::Compaction, u64::MAX);
+    write(&test, "bulk", 0, LARGE);
+    let large = start_all(&test);
+    (test.replicas.flush).remove_dir(&test.partition("t", 0).log_dir().disk, "old".to_owned());
+    let deletion = start_all(&test);
+    std::thread::scope(|scope| {
+        scope.spawn(|| finish_all(&test, large));
+        while scheduler.load().waiting_bytes == 0 {
+            std::thread::yield_now();
+        }
+        write(&test, "t", 0, SMALL);
+        assert_eq!(step(&test), 1);
+        assert_eq!(high_watermark(&test, "t", 0), 1);
+        assert_eq!(high_watermark(&test, "bulk", 0), 0);
+        drop(running);
+    });
+    assert_eq!(high_watermark(&test, "bulk", 0), 1);
+    finish_all(&test, deletion);
+}
+
+fn dirty_bytes(test: &TestReplicas, index: i32) -> u64 {
+    let partition = test.partition("bulk", index);
+    partition.with_log(|log| log.dirty_bytes()).unwrap()
+}
+
+#[test]
+fn journaled_bytes_are_written_back_in_step_with_the_journal_and_largest_first() {
+    let test = broker(&[]);
+    let (flush, dir) = (&test.replicas.flush, test.partition("t", 0).log_dir());
+    let mut task = test.replicas.write_back_task(&dir);
+    let fill = |index, batches| {
+        for _ in 0..batches {
+            write(&test, "bulk", index, 100_000);
+            step(&test);
+        }
+    };
+    fill(0, 3);
+    assert!(!task.notifier().unwrap().take(), "so little can wait");
+    fill(1, 12);
+    fill(2, 15);
+    assert!(task.notifier().unwrap().take());
+    assert!(flush.write_back_due(&dir));
+    let is_dirty = || [0, 1, 2].map(|index| dirty_bytes(&test, index) > 4096);
+    assert_eq!(is_dirty(), [true, true, false]);
+    run_at(&mut task, test.now);
+    assert_eq!(is_dirty(), [true, false, false]);
+    assert!(dir.journal.seal());
+    flush.push_recycling(dir);
+    step(&test);
+    assert_eq!(is_dirty(), [false; 3], "the sync finds little to do");
+}
+
+#[test]
+fn write_back_frees_the_dirty_budget_of_a_topic_without_syncs() {
+    let test = broker(&[("ottla.durability", "memory")]);
+    let dir = test.partition("t", 0).log_dir();
+    (0..20).for_each(|_| write(&test, "bulk", 0, LARGE));
+    assert!(dir.dirty.used_bytes() > 6_000_000);
+    run_at(&mut test.replicas.write_back_task(&dir), test.now);
+    assert!(dir.dirty.used_bytes() < 1 << 20);
+    assert_eq!(dir.dirty.used_bytes(), dirty_bytes(&test, 0));
+}
+
+#[test]
+fn an_append_hands_its_thread_over_only_while_a_sync_queues_behind_other_work() {
+    thread_local! {
+        static HANDED_OVER: std::cell::Cell<u32> = const { std::cell::Cell::new(0) };
+    }
+    crate::blocking::install(|work| {
+        HANDED_OVER.set(HANDED_OVER.get() + 1);
+        work();
+    });
+    let test = broker(&[]);
+    let dir = test.partition("t", 0).log_dir();
+    dir.while_syncing(|| write(&test, "t", 0, SMALL));
+    let _running = test.disk.scheduler().acquire(Class::ColdRead, 1);
+    write(&test, "t", 1, SMALL);
+    assert_eq!(HANDED_OVER.get(), 0);
+    dir.while_syncing(|| write(&test, "t", 2, SMALL));
+    assert_eq!(HANDED_OVER.get(), 1);
+    step(&test);
+    assert_eq!(committed(&test, "t", 8), 3);
+}
+
+#[test]
 fn a_small_write_passes_a_full_pool() {
     let test = broker(&[("ottla.io.threads", "1")]);
     write_bulk(&test, LARGE);
@@ -149,7 +262,11 @@ fn a_small_write_passes_a_full_pool() {
 #[test]
 fn a_small_write_waits_for_two_commits_behind_a_backlog_in_the_journal() {
     let test = broker(&[]);
-    write_bulk(&test, MEDIUM);
+    // Slow commits lower the budget, and with it the size of a commit.
+    let scheduler = test.disk.scheduler();
+    scheduler.note_commit(0, 1, Duration::ZERO);
+    scheduler.note_commit(1 << 20, 1, Duration::from_secs(1));
+    write_bulk(&test, 40_000);
     let running = start_all(&test);
     write(&test, "t", 0, SMALL);
     finish_all(&test, running);
@@ -198,7 +315,7 @@ fn a_lone_write_wakes_only_the_thread_that_syncs_it() {
     woken();
     let cases = [
         (SMALL, Lane::Journal),
-        (MEDIUM, Lane::Large),
+        (MEDIUM, Lane::Journal),
         (LARGE, Lane::Large),
     ];
     for (bytes, lane) in cases {

@@ -1,7 +1,6 @@
 //! The tasks that work on the flush queues.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::{FlushQueue, Lane};
@@ -61,30 +60,40 @@ impl Task for FlushTask {
     }
 }
 
-/// Does the early write-back of one log directory. Without this task, the appending thread does
-/// that work.
-pub struct WriteBackTask {
-    flush: Arc<FlushQueue>,
-    queue: usize,
+/// Runs the deletions of one queue, one after another.
+pub struct DeletionTask {
+    pub(crate) flush: Arc<FlushQueue>,
+    pub(crate) queue: usize,
 }
 
-impl WriteBackTask {
-    pub(crate) fn new(flush: Arc<FlushQueue>, queue: usize) -> WriteBackTask {
-        flush.lines[queue]
-            .has_write_back_task
-            .store(true, Ordering::Release);
-        WriteBackTask { flush, queue }
-    }
-}
-
-impl Task for WriteBackTask {
-    fn run(&mut self, _: &dyn Executor) -> Option<Instant> {
-        while self.flush.run_write_backs_of(self.queue) {}
+impl Task for DeletionTask {
+    fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
+        while let Some(round) = self.flush.start(self.queue, Lane::Deletion) {
+            self.flush.finish_until(round, &|| executor.is_stopping());
+        }
         None
     }
 
     fn notifier(&self) -> Option<Arc<Notifier>> {
-        let queue = &self.flush.lines[self.queue];
-        Some(Arc::clone(&queue.write_back_notifier))
+        let line = &self.flush.lines[self.queue];
+        Some(Arc::clone(line.notifier(Lane::Deletion)))
+    }
+}
+
+/// Does the early write-back of one log directory.
+pub struct WriteBackTask {
+    pub(crate) flush: Arc<FlushQueue>,
+    pub(crate) dir: Arc<LogDir>,
+}
+
+impl Task for WriteBackTask {
+    fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
+        while self.flush.write_back_due(&self.dir) && !executor.is_stopping() {}
+        None
+    }
+
+    fn notifier(&self) -> Option<Arc<Notifier>> {
+        let line = &self.flush.lines[self.flush.line_of(&self.dir)];
+        Some(Arc::clone(&line.write_back_notifier))
     }
 }

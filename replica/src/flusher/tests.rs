@@ -217,10 +217,11 @@ fn small_flushes_share_one_sync_and_bulk_data_is_written_once() {
     let test = TestReplicas::with_config(&[]);
     test.create_topic("t", 200);
     assert_eq!(cost(&test, 200, 1_000).0, 1);
-    assert_eq!(cost(&test, 2, 50_000), (2, 0), "few partitions");
+    assert_eq!(cost(&test, 2, 50_000).0, 1, "few partitions");
     assert_eq!(cost(&test, 20, 50_000).0, 1, "many");
     assert_eq!(cost(&test, 20, 500_000), (20, 0), "large batches");
-    assert_eq!(cost(&test, 200, 50_000).0, 3, "a commit is bounded");
+    assert_eq!(cost(&test, 200, 100_000), (200, 0), "more than the budget");
+    assert_eq!(cost(&test, 200, 45_000).0, 3, "a commit is bounded");
 }
 
 #[test]

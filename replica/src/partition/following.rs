@@ -10,7 +10,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_storage::log::{AppendAt, AppendTimeMetadata, Origin, Removals, WindowBound};
 
 use super::state::FlushDue;
-use super::{Effects, Inner, Partition, PartitionError, PartitionWriteBack};
+use super::{Dirtied, Effects, Inner, Partition, PartitionError};
 use crate::clock::Times;
 use crate::deletion::Reason;
 
@@ -84,7 +84,7 @@ fn is_dense(mut end: Offset, batches: &[RecordBatch]) -> bool {
 #[derive(Debug, Default)]
 pub struct Replicated {
     pub flush: FlushDue,
-    pub write_backs: Vec<PartitionWriteBack>,
+    pub dirtied: Option<Dirtied>,
     pub rolled: bool,
     /// The error, if only some batches were appended. Those still need to be flushed.
     pub error: Option<PartitionError>,
@@ -262,8 +262,8 @@ impl Partition {
                 done.flush = due;
             }
             done.rolled |= appended.rolled;
-            done.write_backs
-                .extend(appended.write_back.map(|work| inner.write_back_of(work)));
+            let earlier_bytes = done.dirtied.map_or(0, |dirtied| dirtied.added_bytes);
+            done.dirtied = inner.dirtied(earlier_bytes + size_bytes);
         }
         Ok(())
     }

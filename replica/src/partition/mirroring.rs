@@ -293,7 +293,7 @@ impl Inner {
             log_start_offset: marks.log_start_offset,
             is_committed: marks.high_watermark == marks.log_end_offset,
             flush: FlushDue::No,
-            write_back: None,
+            dirtied: None,
             slow: false,
             rolled: false,
         })

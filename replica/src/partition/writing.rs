@@ -12,14 +12,16 @@ use ottla_protocol::batch::{BatchHeader, RecordBatch};
 use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_storage::journal::{Committed, Journal};
 use ottla_storage::log::{
-    AppendAt, AppendError, FlushWork, Log, LogError, Origin, RecordValidator, WriteBack,
+    AppendAt, AppendError, FlushWork, Log, LogError, Origin, RecordValidator,
 };
+use ottla_storage::scheduler::WriteBack;
 
 use super::refused::{is_out_of_order, is_sent_again};
 use super::state::{FlushDue, FlushPolicy, Position};
 use super::{
     CommitCondition, DiskError, Effects, Inner, LogSlot, Partition, PartitionError, copy_of,
 };
+use crate::blocking;
 use crate::clock::Times;
 use crate::log_dirs::LogDir;
 use crate::purgatory::{LazyWait, ProduceWait};
@@ -36,7 +38,8 @@ pub struct Appended {
     /// Whether the commit condition already holds, so that the response need not wait.
     pub is_committed: bool,
     pub flush: FlushDue,
-    pub write_back: Option<PartitionWriteBack>,
+    /// Set if the append is not synced at once, and so needs write-back.
+    pub dirtied: Option<Dirtied>,
     /// Set if the dirty budget is exhausted. The response must then wait for
     /// [`Partition::watch_flush`].
     pub slow: bool,
@@ -44,11 +47,19 @@ pub struct Appended {
     pub rolled: bool,
 }
 
-/// A pending write-back of a byte range, and the dirty-budget position that it reaches.
-#[derive(Debug)]
-pub struct PartitionWriteBack {
-    pub work: WriteBack,
-    position: u64,
+/// The growth of a log's bytes that are only in the page cache.
+#[derive(Debug, Clone, Copy)]
+pub struct Dirtied {
+    pub(crate) added_bytes: u64,
+    pub(crate) total_bytes: u64,
+}
+
+/// A pending write-back, and the dirty-budget position that it reaches.
+pub(crate) struct PartitionWriteBack {
+    pub(crate) ranges: Vec<WriteBack>,
+    /// The log's dirty bytes that these ranges leave out.
+    pub(crate) left_bytes: u64,
+    pub(crate) position: u64,
 }
 
 /// A pending flush, created under the lock and run without it.
@@ -59,9 +70,25 @@ pub struct Flush {
     /// The position that is on disk after the flush, as counted by
     /// [`DirtyShare`](crate::dirty::DirtyShare).
     position: u64,
+    /// The log's dirty bytes when the flush began.
+    dirty_bytes: u64,
+    /// Their ranges, if they are too many for a small flush.
+    pub(crate) dirty: Vec<WriteBack>,
 }
 
 impl Flush {
+    pub(crate) fn is_checkpoint(&self) -> bool {
+        self.is_checkpoint
+    }
+
+    /// Returns what a commit of the journal leaves to write-back.
+    pub(crate) fn dirtied(&self) -> Dirtied {
+        Dirtied {
+            added_bytes: self.journal_bytes(),
+            total_bytes: self.dirty_bytes,
+        }
+    }
+
     /// Starts write-back without waiting, for when several flushes are run in sequence.
     pub fn start(&self) {
         self.work.start();
@@ -224,7 +251,7 @@ impl Partition {
         } else {
             times
         };
-        let appended = self.with_lock_timeout(|inner, effects| {
+        let appended = self.with_append_lock(|inner, effects| {
             self.note_refused(inner);
             let dir = self.place.load();
             let Some(_inside) = dir.enter() else {
@@ -241,6 +268,15 @@ impl Partition {
             self.refused_without_lock([header], origin);
             Err(error)
         })
+    }
+
+    /// Like `with_lock_timeout`, for work that writes to a segment and may so wait for the disk.
+    fn with_append_lock<T>(
+        &self,
+        f: impl FnOnce(&mut Inner, &mut Effects) -> Result<T, PartitionError>,
+    ) -> Result<T, PartitionError> {
+        let may_wait = self.place.load().appends_may_wait();
+        blocking::run_if(may_wait, || self.with_lock_timeout(f))
     }
 
     /// Notes batches that were rejected because the lock was unavailable, so that later batches
@@ -273,7 +309,7 @@ impl Partition {
         let now_ms = self.ordered_ms(&batches, times.now_ms);
         let times = Times { now_ms, ..times };
         let headers: Vec<_> = batches.iter().map(|batch| *batch.header()).collect();
-        let appended = self.with_lock_timeout(|inner, effects| {
+        let appended = self.with_append_lock(|inner, effects| {
             self.note_refused(inner);
             let dir = self.place.load();
             let Some(_inside) = dir.enter() else {
@@ -421,7 +457,7 @@ impl Partition {
             log_start_offset: inner.log()?.log_start_offset(),
             is_committed,
             flush,
-            write_back: done.write_back.map(|work| inner.write_back_of(work)),
+            dirtied: inner.dirtied(u64::from(done.size_bytes)),
             slow,
             rolled: done.rolled,
         })
@@ -506,9 +542,29 @@ impl Partition {
         })
     }
 
+    /// Takes at most `max_bytes` of the log's dirty bytes for write-back. Returns `None` if the log
+    /// is no longer in `dir`.
+    pub(crate) fn begin_write_back(
+        &self,
+        dir: &Arc<LogDir>,
+        max_bytes: u64,
+    ) -> Option<PartitionWriteBack> {
+        self.with(|inner, _| {
+            let is_here = Arc::ptr_eq(inner.dir_assignment.dir(), dir);
+            let log = inner.log_mut().ok().filter(|_| is_here)?;
+            let ranges = log.take_dirty(max_bytes);
+            let left_bytes = log.dirty_bytes();
+            Some(PartitionWriteBack {
+                ranges,
+                left_bytes,
+                position: inner.dirty.position().saturating_sub(left_bytes),
+            })
+        })
+    }
+
     /// Releases the bytes of a completed write-back from the dirty budget.
-    pub fn wrote_back(&self, write_back: &PartitionWriteBack) {
-        self.with(|inner, _| inner.dirty.clean_to(write_back.position));
+    pub(crate) fn wrote_back(&self, position: u64) {
+        self.with(|inner, _| inner.dirty.clean_to(position));
     }
 
     /// Returns the bytes that the next flush will make durable.
@@ -531,7 +587,10 @@ impl Partition {
                 return None;
             }
             let work = inner.log().ok()?.begin_flush();
-            Some(inner.flush_begins(work))
+            Some(Flush {
+                dirty: inner.ranges_of_large_flush(),
+                ..inner.flush_begins(work)
+            })
         })
     }
 
@@ -650,6 +709,8 @@ impl Partition {
                 to,
                 is_checkpoint: true,
                 position: inner.dirty.position(),
+                dirty_bytes: inner.dirty_bytes(),
+                dirty: inner.ranges_of_large_flush(),
             })
         })
     }
@@ -673,7 +734,22 @@ impl Inner {
             to: self.state.flush_begins(),
             is_checkpoint: false,
             position: self.dirty.position(),
+            dirty_bytes: self.dirty_bytes(),
+            dirty: Vec::new(),
         }
+    }
+
+    fn dirty_bytes(&self) -> u64 {
+        self.log().map_or(0, |log| log.dirty_bytes())
+    }
+
+    fn ranges_of_large_flush(&self) -> Vec<WriteBack> {
+        let small_bytes = u64::from(self.dir_assignment.disk.scheduler().small_bytes());
+        let log = self
+            .log()
+            .ok()
+            .filter(|log| log.dirty_bytes() > small_bytes);
+        log.map(|log| log.dirty_ranges()).unwrap_or_default()
     }
 
     /// Checks that the batch may be appended. Returns whether all in-sync replicas must have it
@@ -700,11 +776,12 @@ impl Inner {
         Ok(by_all)
     }
 
-    pub(super) fn write_back_of(&self, work: WriteBack) -> PartitionWriteBack {
-        PartitionWriteBack {
-            work,
-            position: self.dirty.position(),
-        }
+    /// Returns what an append leaves to write-back. In the class `commit`, its flush decides that.
+    pub(super) fn dirtied(&self, added_bytes: u64) -> Option<Dirtied> {
+        (self.state.durability() != Durability::Commit).then(|| Dirtied {
+            added_bytes,
+            total_bytes: self.dirty_bytes(),
+        })
     }
 
     fn append_at(&self, origin: Origin, now_ms: i64) -> AppendAt {

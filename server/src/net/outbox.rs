@@ -15,6 +15,7 @@ use ottla_broker::connection::FILE_WEIGHT_BYTES;
 use ottla_broker::request::memory_budget::MemoryBudget;
 use ottla_protocol::frame::Piece;
 use ottla_storage::disk::{FileRange, RecordData};
+use ottla_storage::scheduler::Class;
 use rustix::net::{SendAncillaryBuffer, SendFlags};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
@@ -198,11 +199,14 @@ impl Outbox {
         let memory = Arc::clone(&self.memory);
         let panicked = || Err(io::Error::other("the read panicked"));
         let read = move || {
-            part.len_bytes = part
-                .len_bytes
-                .min(memory.response_bytes_max(COLD_PART_BYTES));
-            let read =
-                ottla_broker::observe::panics::catch(|| part.read()).unwrap_or_else(panicked);
+            let read = || {
+                part.len_bytes = part.len_bytes.min(COLD_PART_BYTES);
+                part.load(Class::ColdRead);
+                let room_bytes = memory.response_bytes_max(COLD_PART_BYTES);
+                part.len_bytes = part.len_bytes.min(room_bytes);
+                part.read()
+            };
+            let read = ottla_broker::observe::panics::catch(read).unwrap_or_else(panicked);
             read.map(|bytes| memory.count(bytes))
         };
         self.cold = Some(tokio::task::spawn_blocking(read));

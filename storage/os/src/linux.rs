@@ -9,9 +9,10 @@ use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, OwnedFd};
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::SocketAddr;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use memmap2::{Mmap, MmapMut};
+use memmap2::{Mmap, MmapMut, MmapOptions};
 use rustix::event::{EventfdFlags, eventfd};
 use rustix::fs::{Advice, FallocateFlags, OFlags};
 use rustix::io::{Errno, ReadWriteFlags};
@@ -79,6 +80,84 @@ pub fn read_cached(file: BorrowedFd<'_>, position: u64, into: &mut [u8]) -> io::
             Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => Ok(CachedRead::Unsupported),
             Err(error) => Err(error.into()),
         };
+    }
+}
+
+/// Whether a whole range is in the page cache, or true if that is unknown. It starts no read.
+pub fn is_cached(file: BorrowedFd<'_>, range: Range<u64>) -> bool {
+    let page_bytes = rustix::param::page_size() as u64;
+    let pages = range.start / page_bytes..range.end.div_ceil(page_bytes);
+    let whole = pages.start * page_bytes..pages.end * page_bytes;
+    let count = pages.end.saturating_sub(pages.start);
+    // `cachestat` is cheaper, but needs Linux 6.5, and sees no page of a file on overlayfs.
+    range.is_empty()
+        || count_cached(file, &whole) == Some(count)
+        || are_pages_cached(file, whole, count).unwrap_or(true)
+}
+
+fn count_cached(file: BorrowedFd<'_>, range: &Range<u64>) -> Option<u64> {
+    /// The number is the same on all processors that Ottla runs on.
+    const CACHESTAT: libc::c_long = 451;
+    static IS_MISSING: AtomicBool = AtomicBool::new(false);
+    if IS_MISSING.load(Ordering::Relaxed) {
+        return None;
+    }
+    let asked = [range.start, range.end - range.start];
+    let mut counts = [0u64; 5];
+    // SAFETY: the arrays have the layouts of `cachestat_range` and `cachestat`, and outlive the
+    // call. `file` is open for its duration by its lifetime.
+    let result = unsafe {
+        let (asked, counts) = (asked.as_ptr(), counts.as_mut_ptr());
+        libc::syscall(CACHESTAT, file.as_raw_fd(), asked, counts, 0)
+    };
+    if result != 0 && io::Error::last_os_error().raw_os_error() == Some(libc::ENOSYS) {
+        IS_MISSING.store(true, Ordering::Relaxed);
+    }
+    (result == 0).then_some(counts[0])
+}
+
+/// Asks `mincore` about a range of `count` whole pages.
+pub(crate) fn are_pages_cached(
+    file: BorrowedFd<'_>,
+    range: Range<u64>,
+    count: u64,
+) -> io::Result<bool> {
+    let mut options = MmapOptions::new();
+    let options = options
+        .offset(range.start)
+        .len((range.end - range.start) as usize);
+    let map = options.map_raw_read_only(file.as_raw_fd())?;
+    let mut pages = vec![0u8; count as usize];
+    // SAFETY: the map starts at a page and is never read, and `pages` has a byte for each page.
+    match unsafe { libc::mincore(map.as_mut_ptr().cast(), map.len(), pages.as_mut_ptr()) } {
+        0 => Ok(pages.iter().all(|page| page & 1 == 1)),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
+
+/// Makes reads of this descriptor fetch only the pages that they need.
+pub fn stop_read_ahead(file: BorrowedFd<'_>) {
+    let _ = rustix::fs::fadvise(file, 0, None, Advice::Random);
+}
+
+/// Starts to read a range into the page cache, and does not wait for it.
+pub fn start_read(file: BorrowedFd<'_>, range: Range<u64>) {
+    if let Some(len) = NonZeroU64::new(range.end.saturating_sub(range.start)) {
+        let _ = rustix::fs::fadvise(file, range.start, Some(len), Advice::WillNeed);
+    }
+}
+
+/// Whether no process has the file open or mapped through another descriptor, or false if that is
+/// unknown. The kernel grants a write lease only then.
+pub fn is_only_descriptor(file: BorrowedFd<'_>) -> bool {
+    const F_SETSIG: libc::c_int = 10;
+    let file = file.as_raw_fd();
+    // SAFETY: takes numbers only; the descriptor is open for the duration by its lifetime.
+    unsafe {
+        // An open during the lease raises a signal. The default one would end the process.
+        libc::fcntl(file, F_SETSIG, libc::SIGURG) == 0
+            && libc::fcntl(file, libc::F_SETLEASE, libc::F_WRLCK) == 0
+            && libc::fcntl(file, libc::F_SETLEASE, libc::F_UNLCK) == 0
     }
 }
 

@@ -62,6 +62,18 @@ pub fn drop_cached(_file: BorrowedFd<'_>, _start: u64, _len: Option<NonZeroU64>)
     Ok(())
 }
 
+pub fn is_cached(_file: BorrowedFd<'_>, _range: Range<u64>) -> bool {
+    true
+}
+
+pub fn stop_read_ahead(_file: BorrowedFd<'_>) {}
+
+pub fn start_read(_file: BorrowedFd<'_>, _range: Range<u64>) {}
+
+pub fn is_only_descriptor(_file: BorrowedFd<'_>) -> bool {
+    false
+}
+
 pub fn set_direct(_file: BorrowedFd<'_>, _is_direct: bool) {}
 
 pub fn populate(_map: &Mmap, _range: Range<usize>) -> io::Result<()> {

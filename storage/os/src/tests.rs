@@ -47,3 +47,18 @@ fn the_hostname_is_that_of_the_kernel() {
     let file = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
     assert_eq!(hostname() + "\n", file);
 }
+
+/// Kernels before 6.5 have only this way to ask.
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+#[test]
+fn mincore_finds_written_pages_and_misses_a_hole() {
+    use std::os::unix::fs::FileExt as _;
+    const STEP: u64 = 4 << 20;
+    let file = tempfile::tempfile().unwrap();
+    let pages = STEP / rustix::param::page_size() as u64;
+    file.write_all_at(&vec![1; STEP as usize], 0).unwrap();
+    file.set_len(2 * STEP).unwrap();
+    assert!(are_pages_cached(file.as_fd(), 0..STEP, pages).unwrap());
+    assert!(!are_pages_cached(file.as_fd(), 0..2 * STEP, 2 * pages).unwrap());
+    assert!(is_cached(file.as_fd(), 5..STEP) && !is_cached(file.as_fd(), 5..2 * STEP));
+}

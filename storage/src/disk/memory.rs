@@ -21,6 +21,7 @@ use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 
 use super::{DirEntry, Disk, DiskFile};
+use crate::scheduler::Scheduler;
 
 mod content;
 mod faults;
@@ -52,6 +53,7 @@ struct Shared {
     /// While true, syncs of files and directories block.
     hangs: Mutex<bool>,
     resumed: Condvar,
+    scheduler: Scheduler,
 }
 
 /// The simulation of page cache misses.
@@ -127,6 +129,7 @@ impl MemoryDisk {
         };
         MemoryDisk {
             shared: Arc::new(Shared {
+                scheduler: Scheduler::default(),
                 tracked,
                 resident: AtomicBool::new(true),
                 cache_misses: CacheMisses::default(),
@@ -270,6 +273,10 @@ impl MemoryDisk {
 const UNLIMITED_BYTES: u64 = 1 << 50;
 
 impl Disk for MemoryDisk {
+    fn scheduler(&self) -> &Scheduler {
+        &self.shared.scheduler
+    }
+
     fn create(&self, path: &str) -> io::Result<Arc<dyn DiskFile>> {
         let content = self.change(Operation::Create, path, |tree, sequence| {
             let content = Arc::new(Mutex::new(Content::new(self.shared.tracked)));
@@ -522,6 +529,10 @@ impl DiskFile for MemoryFile {
 
     fn is_resident(&self, _range: Range<u64>) -> bool {
         self.shared.resident.load(Relaxed)
+    }
+
+    fn scheduler(&self) -> &Scheduler {
+        &self.shared.scheduler
     }
 
     fn fd(&self) -> Option<BorrowedFd<'_>> {

@@ -23,6 +23,7 @@ use super::budget::Budget;
 use super::{
     DirEntry, Disk, DiskFile, NoMemoryToOpen, UnsyncedPermit, check_path, is_out_of_descriptors,
 };
+use crate::scheduler::Scheduler;
 use crate::sync::Mutex;
 
 mod file;
@@ -62,6 +63,7 @@ struct Shared {
     sweeps: parking_lot::Mutex<Sweeps>,
     /// See [`Disk::open_files_exceeded`].
     exceeded: AtomicU64,
+    scheduler: Scheduler,
 }
 
 impl RealDisk {
@@ -92,6 +94,7 @@ impl RealDisk {
             registry: Mutex::default(),
             sweeps: parking_lot::Mutex::default(),
             exceeded: AtomicU64::new(0),
+            scheduler: Scheduler::default(),
         };
         Ok(RealDisk {
             shared: Arc::new(shared),
@@ -411,5 +414,9 @@ impl Disk for RealDisk {
     fn total_bytes(&self) -> io::Result<u64> {
         let stat = rustix::fs::fstatvfs(&self.shared.root)?;
         Ok(stat.f_blocks.saturating_mul(stat.f_frsize))
+    }
+
+    fn scheduler(&self) -> &Scheduler {
+        &self.shared.scheduler
     }
 }

@@ -3,8 +3,7 @@
 //!
 //! Every step that can fail comes before the write. Nothing after it can fail.
 
-use std::io::{self, IoSlice};
-use std::ops::Range;
+use std::io::IoSlice;
 use std::sync::Arc;
 
 use ottla_protocol::batch::{BatchHeader, RecordBatch, TimestampType};
@@ -15,13 +14,6 @@ use super::error::{AppendError, AtPath, LogError};
 use super::producers::{ProducerBatch, Sequence, snapshot};
 use super::segment::{InSegment, Segment};
 use super::{Log, metadata, validate};
-use crate::disk::DiskFile;
-
-/// Dirty data is handed to write-back in pieces of this size.
-const WRITE_BACK_BYTES: u32 = 8 << 20;
-/// The size of one write-back call. A call for a whole piece would take milliseconds and could
-/// block appends to the file.
-const WRITE_BACK_STEP_BYTES: u64 = 1 << 20;
 
 /// The origin of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,49 +58,9 @@ pub struct Appended {
     /// Whether the batch duplicates the one at these offsets, so that nothing was written.
     pub duplicate: bool,
     pub size_bytes: u32,
-    /// A byte range to write back now, once enough data has accumulated.
-    pub write_back: Option<WriteBack>,
     /// Whether a checkpoint would free memory, because a segment was rolled or idle producers are
     /// waiting to be written.
     pub rolled: bool,
-}
-
-/// A byte range of a segment to write to disk in the background.
-pub struct WriteBack {
-    file: Arc<dyn DiskFile>,
-    range: Range<u64>,
-}
-
-impl WriteBack {
-    pub(super) fn new(file: Arc<dyn DiskFile>, range: Range<u64>) -> WriteBack {
-        WriteBack { file, range }
-    }
-
-    /// Starts the write-back, on a thread that may block. This is a hint: the next sync reports any
-    /// failure.
-    pub fn start(&self) -> io::Result<()> {
-        let Range { start, end } = self.range;
-        let mut steps = (start..end).step_by(WRITE_BACK_STEP_BYTES as usize);
-        steps.try_for_each(|from| {
-            let until = end.min(from + WRITE_BACK_STEP_BYTES);
-            self.file.start_write_back(from..until)
-        })
-    }
-
-    /// Waits for the write-back to complete.
-    pub fn finish(&self) -> io::Result<()> {
-        self.file.finish_write_back(self.range.clone())
-    }
-
-    pub fn len_bytes(&self) -> u64 {
-        self.range.end - self.range.start
-    }
-}
-
-impl std::fmt::Debug for WriteBack {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "WriteBack({:?})", self.range)
-    }
 }
 
 /// The outcome of the checks before a batch is written.
@@ -183,7 +135,7 @@ impl Log {
             self.note_time(&header, marker.is_some_and(|end| end.committed), at.now_ms);
         }
         let rolled = rolled | self.move_idle_producers();
-        let write_back = self.write_back();
+        self.note_dirty(header.size_bytes());
         match header.leader_epoch.is_of_mirror() {
             true => self.note_foreign(&header),
             // A replicated batch may be compacted, and only the file read path adapts such batches
@@ -197,7 +149,6 @@ impl Log {
             log_append_time_ms: append_time(&header),
             duplicate: false,
             size_bytes: header.size_bytes() as u32,
-            write_back,
             rolled,
         })
     }
@@ -303,7 +254,6 @@ impl Log {
             log_append_time_ms: if append_time { original.timestamp } else { -1 },
             duplicate: true,
             size_bytes: 0,
-            write_back: None,
             rolled: false,
         }
     }
@@ -414,7 +364,6 @@ impl Log {
             self.segments.reserve_exact(1);
         }
         self.segments.push(segment);
-        self.written_back = 0;
         Ok(())
     }
 
@@ -518,16 +467,6 @@ impl Log {
         let end = self.log_end_offset;
         self.idle_producers
             .make_room(&mut self.producers, most, end)
-    }
-
-    fn write_back(&mut self) -> Option<WriteBack> {
-        let active = self.segments.last()?;
-        if active.size_bytes - self.written_back < WRITE_BACK_BYTES {
-            return None;
-        }
-        let range = u64::from(self.written_back)..u64::from(active.size_bytes);
-        self.written_back = active.size_bytes;
-        Some(WriteBack::new(Arc::clone(active.open_file()?), range))
     }
 }
 

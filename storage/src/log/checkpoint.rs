@@ -361,6 +361,7 @@ impl Log {
             return;
         }
         self.recovery_point = self.recovery_point.max(work.up_to);
+        self.note_clean_before(work.end);
         self.zeros.synced(&work.zeros);
         if work.sync_metadata {
             self.directory.metadata_unsynced = false;

@@ -167,6 +167,11 @@ impl ColdRead {
             }
             return Ok(None);
         };
+        if let Some(first) = self.segments.first() {
+            // An index that must be rebuilt is read with the kernel's read-ahead.
+            first.segment.index(disk, dir, self.interval_bytes)?;
+            first.segment.file(disk, dir)?.stop_read_ahead();
+        }
         let reader = Reader {
             disk,
             dir,

@@ -21,6 +21,7 @@ use super::segment::{INDEX_FILES, path};
 use super::youngest::AgeCheck;
 use crate::disk::{Disk, DiskFile, remove_if_exists};
 use crate::layout::SegmentFile;
+use crate::scheduler;
 
 /// Kafka's suffix for files that have been removed from the log.
 pub(crate) const DELETED_SUFFIX: &str = ".deleted";
@@ -76,6 +77,9 @@ pub struct Expired {
     pub segments: Vec<(Reason, u64)>,
 }
 
+/// Up to this size, files are removed without a look at each.
+const AT_ONCE_BYTES_MAX: u64 = 8 << 20;
+
 /// Files that have been removed from a log and await deletion.
 #[must_use = "the files stay on the disk until they are removed"]
 pub struct OldFiles {
@@ -109,13 +113,33 @@ impl OldFiles {
 
     /// Deletes the files. A file that is already gone, for example with its topic, is not an error.
     pub fn remove(&self) -> io::Result<()> {
+        self.remove_in_steps(&|| true)
+    }
+
+    /// Like [`OldFiles::remove`], but until `is_urgent`, large files are freed in steps that wait
+    /// for their turn on the disk.
+    pub fn remove_in_steps(&self, is_urgent: &dyn Fn() -> bool) -> io::Result<()> {
         if let Some(replaced) = &self.replaced {
             forget_in_steps(&**replaced);
+            scheduler::free_in_steps(&**replaced, is_urgent);
         }
-        self.paths
-            .iter()
-            .try_for_each(|path| remove_if_exists(&*self.disk, path))
+        self.paths.iter().try_for_each(|path| {
+            if self.size_bytes > AT_ONCE_BYTES_MAX {
+                scheduler::remove_in_steps(&*self.disk, path, is_urgent)
+            } else {
+                remove_if_exists(&*self.disk, path)
+            }
+        })
     }
+}
+
+/// Removes a folder that no log uses, and frees its files as [`OldFiles::remove_in_steps`] does.
+pub fn remove_folder(disk: &dyn Disk, path: &str, is_urgent: &dyn Fn() -> bool) -> io::Result<()> {
+    let entries = disk.list(path)?;
+    for large in entries.iter().filter(|it| it.len_bytes > AT_ONCE_BYTES_MAX) {
+        scheduler::remove_in_steps(disk, &format!("{path}/{}", large.name), is_urgent)?;
+    }
+    disk.remove_dir_all(path)
 }
 
 /// Evicts a file's pages in small steps. Otherwise the last close frees all of them in one system

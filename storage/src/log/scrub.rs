@@ -18,6 +18,7 @@ use super::scan::{Scan, ScanError, WALK_BYTES};
 use super::segment::Segment;
 use crate::disk::DiskFile;
 use crate::lazy::Lazy;
+use crate::scheduler::{self, Class};
 
 /// Page cache residency is checked, and pages are evicted, in steps of this size.
 const STEP_BYTES: u64 = 1 << 20;
@@ -173,6 +174,9 @@ impl ScrubWork {
                 step = self.enter(scan.position);
                 if !pace(step.until - scan.position) {
                     return Ok(found);
+                }
+                if step.was_cold {
+                    scheduler::load(Class::Compaction, &*self.file, step.from..step.until);
                 }
             }
             let expected = scan.expected;

@@ -402,22 +402,30 @@ fn the_epochs_of_a_log_that_was_truncated_fully_say_nothing_about_its_new_start(
 }
 
 #[test]
-fn dirty_data_is_offered_for_write_back_in_large_pieces() {
+fn dirty_bytes_span_segments_and_are_handed_out_once_or_synced() {
     let disk = MemoryDisk::volatile();
-    let mut log = log(&disk, LogConfig::default());
-    let mut offered = 0;
-    for _ in 0..40 {
-        let appended = log
-            .append(batch(1, 1_000, 1_000_000), &client(1_000))
-            .unwrap();
-        if let Some(write_back) = appended.write_back {
-            assert!(write_back.len_bytes() >= 8 << 20);
-            write_back.start().unwrap();
-            write_back.finish().unwrap();
-            offered += write_back.len_bytes();
-        }
-    }
-    assert!(offered >= 24 << 20);
+    let config = LogConfig {
+        segment_size_bytes: 250_000,
+        ..LogConfig::default()
+    };
+    let mut log = log(&disk, config);
+    let append = |log: &mut Log| {
+        let appended = log.append(batch(1, 1_000, 100_000), &client(1_000));
+        u64::from(appended.unwrap().size_bytes)
+    };
+    let sizes = |ranges: Vec<crate::scheduler::WriteBack>| {
+        Vec::from_iter(ranges.iter().map(|range| range.len_bytes()))
+    };
+    let one = [(); 3].map(|()| append(&mut log))[0];
+    assert_eq!(sizes(log.dirty_ranges()), [2 * one, one]);
+    assert_eq!(sizes(log.take_dirty(one)), [one, 0]);
+    assert_eq!(sizes(log.take_dirty(u64::MAX)), [one, one - one % 4096]);
+    assert_eq!(log.dirty_bytes(), one % 4096, "the last page stays");
+    let flush = log.begin_flush();
+    [(); 2].map(|()| append(&mut log));
+    let result = flush.run();
+    log.finish_flush(flush, result);
+    assert_eq!(sizes(log.dirty_ranges()), [one, one]);
 }
 
 #[test]

@@ -249,8 +249,7 @@ impl Log {
         let snapshot = self.snapshots.range(..=end).next_back().copied();
         let promised = snapshot.unwrap_or_else(|| self.segments_start());
         self.checkpointed = self.checkpointed.min(promised).min(self.recovery_point);
-        let size = self.segments.last().map_or(0, |segment| segment.size_bytes);
-        self.written_back = self.written_back.min(size);
+        self.dirty_bytes = 0;
     }
 
     /// Deletes the producer snapshots and idle-producer files above `end`.

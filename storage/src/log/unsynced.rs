@@ -5,6 +5,10 @@ use std::sync::Arc;
 
 use crate::disk::{Disk, DiskFile, WHOLE_FILE_BYTES};
 
+/// While large flushes wait for their turn, up to this many folders are synced one by one. A `syncfs`
+/// would hand all the waiting bytes to the device at once, and commits would queue behind them.
+const SINGLY_IF_BACKLOGGED_MAX: usize = 256;
+
 /// One point in time at which files that were written before it become durable.
 pub(super) struct Barrier<'a> {
     disk: &'a dyn Disk,
@@ -16,6 +20,9 @@ impl<'a> Barrier<'a> {
     /// Tries to sync all folders at once. Nothing counts as durable before it has been passed to
     /// [`Barrier::files`] or [`Barrier::names`].
     pub(super) fn over(disk: &'a dyn Disk, folders: &[&str]) -> Barrier<'a> {
+        if folders.len() <= SINGLY_IF_BACKLOGGED_MAX && disk.scheduler().load().is_backlogged() {
+            return Barrier::singly(disk);
+        }
         // An error may concern another program's file, so each log then syncs its own.
         let is_passed = disk.sync_folders(folders).is_ok();
         Barrier { disk, is_passed }

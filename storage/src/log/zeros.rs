@@ -31,12 +31,12 @@ use std::sync::Arc;
 
 use ottla_protocol::types::Offset;
 
-use super::append::WriteBack;
 use super::error::LogError;
 use super::segment::InSegment;
 use super::{Log, LogConfig};
 use crate::disk::DiskFile;
 use crate::lazy::Empty;
+use crate::scheduler::WriteBack;
 
 /// The default [`LogConfig::zeros_from_bytes`], which keeps small partitions small.
 pub const ZEROS_FROM_BYTES: u32 = 64 << 10;

@@ -59,13 +59,14 @@ struct Scheduled {
 
 /// The rows that a world schedules in steps of their own, because their timing is a fault that it
 /// injects. [`Node::tick`] runs all other rows.
-const STEPPED_ROWS: [&str; 7] = [
+const STEPPED_ROWS: [&str; 8] = [
     "controller",
     "metadata",
     "service-report",
     "journal",
     "flush-large",
     "flush",
+    "delete",
     "cold-read",
 ];
 
@@ -115,8 +116,12 @@ impl Node {
         let mut order = StdRng::seed_from_u64(context.broker.clock.wall_ms().unsigned_abs());
         // The simulated batches are tiny, so only a low limit makes some of their flushes large.
         if order.random_bool(0.5) {
-            let small_bytes_max = &context.broker.replicas.flush.small_bytes_max;
-            small_bytes_max.store(order.random_range(50..400), Ordering::Relaxed);
+            // With the lowest limits, these batches also saturate the disk's budget.
+            let drawn: u32 = order.random_range(50..400);
+            let small_bytes = if drawn % 2 == 0 { drawn } else { drawn / 16 };
+            for dir in context.broker.replicas.log_dirs.iter() {
+                dir.disk.scheduler().scale_to(small_bytes);
+            }
         }
         Ok(Node {
             broker: context.broker,

@@ -145,8 +145,8 @@ pub(crate) fn schedule_disk_work(
     appended: Appended,
 ) {
     flush.arrange(partition, appended.flush);
-    if let Some(write_back) = appended.write_back {
-        flush.write_back(partition, write_back);
+    if let Some(dirtied) = appended.dirtied {
+        flush.write_back(partition, dirtied);
     }
     if appended.rolled {
         flush.push(Job::Checkpoint(Arc::clone(partition)));

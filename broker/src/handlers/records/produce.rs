@@ -471,8 +471,8 @@ impl Produce {
     ) -> Outcome {
         let flush = &self.broker.replicas.flush;
         flush.arrange(partition, appended.flush);
-        if let Some(write_back) = appended.write_back {
-            flush.write_back(partition, write_back);
+        if let Some(dirtied) = appended.dirtied {
+            flush.write_back(partition, dirtied);
         }
         if appended.rolled {
             flush.push(Job::Checkpoint(Arc::clone(partition)));

@@ -27,10 +27,12 @@ use super::super::budget::{Evict, Permit};
 use super::super::mmap::{self, Map, chunk_start};
 use super::super::{DiskFile, VIEW_BYTES_MIN, WHOLE_FILE_BYTES, parent, read_exact_at};
 use super::Shared;
+use crate::scheduler::Scheduler;
 use crate::sync::{AtomicBool, AtomicU64, AtomicUsize, Mutex};
 
-/// Distance of residency probes: the kernel's default read-ahead window.
-const PROBE_STRIDE_BYTES: usize = 128 << 10;
+/// The size of one request to read ahead. The kernel cuts a request to the device's read-ahead
+/// window, and this is its default.
+const READ_AHEAD_STEP_BYTES: u64 = 128 << 10;
 /// The kernel takes at most this many parts in one call (UIO_MAXIOV).
 const PARTS_MAX: usize = 1024;
 const COPY_SIZE_BYTES: usize = 1 << 20;
@@ -75,6 +77,8 @@ pub(super) struct OpenFile {
     dirty: AtomicBool,
     /// The number of [`PinnedFile`]s. The budget counts them as one descriptor.
     pins: AtomicUsize,
+    /// Whether the kernel reads ahead for this descriptor.
+    reads_ahead: AtomicBool,
     _permit: Permit,
 }
 
@@ -85,6 +89,7 @@ impl OpenFile {
             writable,
             dirty: AtomicBool::new(false),
             pins: AtomicUsize::new(0),
+            reads_ahead: AtomicBool::new(true),
             _permit: permit,
         }
     }
@@ -108,6 +113,20 @@ impl OpenFile {
         match ottla_os::read_cached(self.descriptor.as_fd(), position, into)? {
             CachedRead::Read(read) => Ok(Some(read)),
             CachedRead::NotCached | CachedRead::Unsupported => Ok(None),
+        }
+    }
+
+    fn stop_read_ahead(&self) {
+        if self.reads_ahead.swap(false, Relaxed) {
+            ottla_os::stop_read_ahead(self.descriptor.as_fd());
+        }
+    }
+
+    /// Hands the reads of a whole range to the device, and waits for none of them.
+    fn start_reads(&self, range: Range<u64>) {
+        for start in range.clone().step_by(READ_AHEAD_STEP_BYTES as usize) {
+            let end = range.end.min(start + READ_AHEAD_STEP_BYTES);
+            ottla_os::start_read(self.descriptor.as_fd(), start..end);
         }
     }
 
@@ -244,6 +263,13 @@ impl RealFile {
     }
 
     fn read_into(&self, file: &OpenFile, position: u64, into: &mut [u8]) -> io::Result<usize> {
+        // Without read-ahead, the kernel would read one window after the other.
+        if into.len() as u64 > READ_AHEAD_STEP_BYTES && !file.reads_ahead.load(Relaxed) {
+            let range = position..position + into.len() as u64;
+            if !ottla_os::is_cached(file.descriptor.as_fd(), range.clone()) {
+                file.start_reads(range);
+            }
+        }
         let mut filled = 0;
         while filled < into.len() {
             let at = position + filled as u64;
@@ -291,7 +317,10 @@ impl RealFile {
     }
 
     fn wait_for_write_back(&self, file: &OpenFile, range: Range<u64>) -> io::Result<()> {
-        self.begin_write_back(file, range.clone())?;
+        // A range beyond every file has nothing to write, and only asks for errors.
+        if range.start < WHOLE_FILE_BYTES {
+            self.begin_write_back(file, range.clone())?;
+        }
         self.check_writes(|| ottla_os::wait_for_write_back(file.descriptor.as_fd(), range))
     }
 
@@ -515,12 +544,26 @@ impl DiskFile for RealFile {
 
     fn is_resident(&self, range: Range<u64>) -> bool {
         let Ok(file) = self.opened() else { return true };
-        let probe = |position| {
-            let read = ottla_os::read_cached(file.descriptor.as_fd(), position, &mut [0]);
-            !matches!(read, Ok(CachedRead::NotCached))
-        };
-        range.is_empty()
-            || (range.clone().step_by(PROBE_STRIDE_BYTES).all(probe) && probe(range.end - 1))
+        ottla_os::is_cached(file.descriptor.as_fd(), range)
+    }
+
+    fn load(&self, range: Range<u64>) {
+        if let Ok(file) = self.opened() {
+            file.stop_read_ahead();
+            file.start_reads(range.clone());
+            // The device works roughly in order, so waiting for the last byte is enough.
+            let _ = self.read_into(&file, range.end.saturating_sub(1), &mut [0]);
+        }
+    }
+
+    fn stop_read_ahead(&self) {
+        if let Ok(file) = self.opened() {
+            file.stop_read_ahead();
+        }
+    }
+
+    fn scheduler(&self) -> &Scheduler {
+        &self.shared.scheduler
     }
 
     fn fd(&self) -> Option<BorrowedFd<'_>> {
@@ -593,6 +636,24 @@ impl DiskFile for PinnedFile {
     }
     fn is_resident(&self, range: Range<u64>) -> bool {
         self.file.is_resident(range)
+    }
+    fn load(&self, range: Range<u64>) {
+        self.file.load(range);
+    }
+    fn stop_read_ahead(&self) {
+        self.open.stop_read_ahead();
+    }
+    fn is_unreachable(&self) -> bool {
+        let descriptor = self.open.descriptor.as_fd();
+        // A file without a name cannot get a new user, so the answer stays true.
+        self.file.removed.load(Relaxed)
+            && Arc::strong_count(&self.file) == 1
+            && (self.file.maps.lock().values()).all(|map| map.strong_count() == 0)
+            && rustix::fs::fstat(descriptor).is_ok_and(|stat| stat.st_nlink == 0)
+            && ottla_os::is_only_descriptor(descriptor)
+    }
+    fn scheduler(&self) -> &Scheduler {
+        self.file.scheduler()
     }
     fn preallocate_more(&self, len_bytes: u64) -> io::Result<()> {
         Ok(ottla_os::reserve(self.open.to_write()?.as_fd(), len_bytes)?)

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use ottla_protocol::types::Offset;
 
 use crate::checkpoint::LEADER_EPOCHS;
-use crate::disk::{Disk, DiskFile, open_empty, open_or_create, remove_if_exists};
+use crate::disk::{Disk, DiskFile, WHOLE_FILE_BYTES, open_empty, open_or_create, remove_if_exists};
 use crate::layout::SegmentFile;
 use crate::log::Timeline;
 use crate::log::history::UnsyncedTimes;
@@ -96,6 +96,12 @@ pub(super) fn write_files(disk: &dyn Disk, mut checkpoints: Vec<&CheckpointWork>
         let unsynced = steps.iter().filter(|(_, written)| !written.is_empty());
         let folders: Vec<&str> = unsynced.map(|(checkpoint, _)| &*checkpoint.dir).collect();
         let barrier = Barrier::over(disk, &folders);
+        if !barrier.is_passed() && folders.len() > 1 {
+            // The syncs then share one commit of the file system. They report any failure.
+            for file in steps.iter().flat_map(|(_, written)| &written.files) {
+                let _ = file.start_write_back(0..WHOLE_FILE_BYTES);
+            }
+        }
         for (checkpoint, written) in steps {
             match written.sync(&barrier, &checkpoint.dir) {
                 Ok(()) => checkpoints.push(checkpoint),

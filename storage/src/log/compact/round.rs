@@ -28,6 +28,7 @@ use crate::log::index::{self, AbortedTransaction, SegmentIndex};
 use crate::log::scan::Found;
 use crate::log::segment::path;
 use crate::log::{Log, LogConfig, Timeline, WindowBound, control};
+use crate::scheduler::{self, Class, WriteBack};
 
 /// The suffix of an output file that is being written, as in Kafka.
 const CLEANED_SUFFIX: &str = ".cleaned";
@@ -679,6 +680,8 @@ impl Reader {
             if !pace(want as u64) {
                 return Err(CompactionError::Stopped);
             }
+            let range = self.position..self.position + want as u64;
+            scheduler::load_ahead(Class::Compaction, &*self.file, range);
             let read = self.view.read(&*self.file, self.position, want);
             read.map_err(|error| CompactionError::io_or_overtaken(&self.path, error))?;
             self.start = self.position;
@@ -784,9 +787,9 @@ impl Output {
         written.map_err(|error| CompactionError::io(&self.path, error))?;
         let piece_start = |position: u64| position - position % WRITE_BACK_BYTES;
         let whole = piece_start(self.written)..piece_start(self.position());
-        // Start the write-back, so that the disk works while the next batches are read. The sync
-        // reports any failure.
-        let _ = self.file.start_write_back(whole);
+        let whole = WriteBack::new(Arc::clone(&self.file), whole);
+        // The sync reports any failure.
+        let _ = scheduler::write_back(Class::Compaction, vec![whole], None);
         self.written += self.buffer.len() as u64;
         self.buffer.clear();
         Ok(())

@@ -1,0 +1,219 @@
+//! The decisions of a disk's scheduler, without threads or a clock: which transfer starts next, how
+//! large it is, and how many bytes may be in flight.
+//!
+//! The classes take turns by bytes, and each serves its own transfers in order, so none starves.
+//! The limit is what the device moves in [`QUEUE_TIME`]. It is estimated from the time by which the
+//! bytes in flight have delayed a commit.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// The most that a small flush has. All other sizes are multiples of it.
+pub const SMALL_BYTES: u32 = 16 << 10;
+/// The time for which a commit should at most wait behind other work.
+const QUEUE_TIME: Duration = Duration::from_millis(10);
+/// The bounds of the limit, and its first value: 1, 16 and 4 MiB.
+const LIMIT_MIN: u64 = 64;
+const LIMIT_MAX: u64 = 1024;
+const LIMIT_AT_START: u64 = 256;
+/// A cloud volume takes as long for an operation as for about 32 KiB.
+const OPERATION: u64 = 2;
+/// Fewer bytes than 256 KiB delay a commit too little to tell the device's throughput.
+const MEASURABLE: u64 = 16;
+/// Above 48 KiB, a second copy in the journal costs more than the operations of a flush of its own.
+const JOURNALED_IF_SATURATED: u64 = 3;
+const JOURNALED_MAX: u64 = 16;
+/// The latency of an idle disk may grow by half, and by this, with each commit.
+const LATENCY_STEP: Duration = Duration::from_micros(100);
+
+/// A kind of work that shares the budget.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Class {
+    LargeFlush,
+    ColdRead,
+    WriteBack,
+    Move,
+    /// Compaction and the scrub.
+    Compaction,
+    Deletion,
+}
+
+const CLASSES: usize = Class::Deletion as usize + 1;
+
+/// A transfer that may start.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Grant {
+    pub(super) bytes: u64,
+    charged_bytes: u64,
+    /// The bytes in flight when it started, including its own.
+    load_bytes: u64,
+}
+
+/// The state of a disk's budget at one moment.
+#[derive(Clone, Copy, Debug)]
+pub struct Load {
+    pub limit_bytes: u64,
+    pub in_flight_bytes: u64,
+    /// The bytes of the transfers that wait for their turn.
+    pub waiting_bytes: u64,
+    small_bytes: u64,
+}
+
+impl Load {
+    /// Returns the least that a transfer is charged.
+    pub fn operation_bytes(small_bytes: u32) -> u64 {
+        OPERATION * u64::from(small_bytes)
+    }
+
+    /// Whether more bytes wait than the device moves in the time that a commit may be delayed.
+    pub fn is_backlogged(&self) -> bool {
+        self.waiting_bytes > self.limit_bytes
+    }
+
+    /// Returns the largest flush that the journal ever takes.
+    pub fn journaled_bytes_max(small_bytes: u32) -> u64 {
+        JOURNALED_MAX * u64::from(small_bytes)
+    }
+
+    /// Returns the largest flush that a commit should take, if flushes of `due_bytes` wait for it.
+    /// The journal saves round trips but writes the bytes twice, so it takes the larger flushes only
+    /// while the disk has throughput to spare.
+    pub fn journaled_bytes(&self, due_bytes: u64) -> u64 {
+        if self.in_flight_bytes + self.waiting_bytes + due_bytes > self.limit_bytes {
+            JOURNALED_IF_SATURATED * self.small_bytes
+        } else {
+            JOURNALED_MAX * self.small_bytes
+        }
+    }
+}
+
+/// The budget of bytes in flight. `W` identifies a transfer that waits.
+pub(super) struct ByteBudget<W> {
+    load: Load,
+    /// The time of a commit on an idle disk, once there has been one.
+    latency: Option<Duration>,
+    queues: [VecDeque<(u64, W)>; CLASSES],
+    /// The bytes that each class has been charged. The class with the fewest is next.
+    served: [u64; CLASSES],
+    /// The value of `served` at which the latest transfer started. A class that had no work resumes
+    /// from it, and so has saved up no turns.
+    turn: u64,
+}
+
+impl<W> ByteBudget<W> {
+    pub(super) fn new(small_bytes: u32) -> ByteBudget<W> {
+        let small_bytes = u64::from(small_bytes);
+        ByteBudget {
+            load: Load {
+                limit_bytes: LIMIT_AT_START * small_bytes,
+                in_flight_bytes: 0,
+                waiting_bytes: 0,
+                small_bytes,
+            },
+            latency: None,
+            queues: Default::default(),
+            served: [0; CLASSES],
+            turn: 0,
+        }
+    }
+
+    pub(super) fn scale_to(&mut self, small_bytes: u32) {
+        self.load.small_bytes = u64::from(small_bytes);
+        self.load.limit_bytes = LIMIT_AT_START * self.load.small_bytes;
+    }
+
+    pub(super) fn load(&self) -> Load {
+        self.load
+    }
+
+    /// Starts a transfer if none waits and there is room for it.
+    pub(super) fn try_start(&mut self, class: Class, wanted_bytes: u64) -> Option<Grant> {
+        let is_first = self.load.waiting_bytes == 0;
+        let bytes = self.room_for(wanted_bytes, is_first).filter(|_| is_first)?;
+        Some(self.start(class as usize, bytes))
+    }
+
+    /// Starts a whole transfer if there is no other, and it leaves room for another.
+    pub(super) fn start_if_idle(&mut self, class: Class, bytes: u64) -> Option<Grant> {
+        let is_idle = self.load.in_flight_bytes == 0 && self.load.waiting_bytes == 0;
+        (is_idle && bytes <= self.load.limit_bytes / 2).then(|| self.start(class as usize, bytes))
+    }
+
+    pub(super) fn enqueue(&mut self, class: Class, wanted_bytes: u64, waiter: W) {
+        let wanted_bytes = wanted_bytes.max(1);
+        self.load.waiting_bytes += wanted_bytes;
+        self.queues[class as usize].push_back((wanted_bytes, waiter));
+    }
+
+    /// Starts the transfer whose turn it is, if there is room for it.
+    pub(super) fn start_next(&mut self) -> Option<(W, Grant)> {
+        let waiting = (0..CLASSES).filter(|class| !self.queues[*class].is_empty());
+        let class = waiting.min_by_key(|class| self.served[*class].max(self.turn))?;
+        let wanted_bytes = self.queues[class].front()?.0;
+        let bytes = self.room_for(wanted_bytes, wanted_bytes == self.load.waiting_bytes)?;
+        let (_, waiter) = self.queues[class].pop_front()?;
+        self.load.waiting_bytes -= wanted_bytes;
+        Some((waiter, self.start(class, bytes)))
+    }
+
+    /// Returns the size with which a transfer can start now. Transfers that compete get at most half
+    /// of the limit, so that the device works on one while the next is submitted.
+    fn room_for(&self, wanted_bytes: u64, is_only_waiter: bool) -> Option<u64> {
+        let load = &self.load;
+        let is_alone = is_only_waiter && load.in_flight_bytes == 0;
+        let bytes = wanted_bytes.min(load.limit_bytes / if is_alone { 1 } else { 2 });
+        let charged_bytes = bytes.max(OPERATION * load.small_bytes);
+        (load.in_flight_bytes + charged_bytes <= load.limit_bytes).then_some(bytes)
+    }
+
+    fn start(&mut self, class: usize, bytes: u64) -> Grant {
+        let charged_bytes = bytes.max(OPERATION * self.load.small_bytes);
+        self.turn = self.turn.max(self.served[class]);
+        self.served[class] = self.turn + charged_bytes;
+        self.load.in_flight_bytes += charged_bytes;
+        Grant {
+            bytes,
+            charged_bytes,
+            load_bytes: self.load.in_flight_bytes,
+        }
+    }
+
+    /// Ends a transfer. Its time can raise the limit, so that a fast disk is used fully although it
+    /// gets no commits. Only a commit's time lowers it.
+    pub(super) fn finish(&mut self, grant: Grant, took: Option<Duration>) {
+        self.load.in_flight_bytes -= grant.charged_bytes;
+        let latency = self.latency.unwrap_or(QUEUE_TIME);
+        let delay = took.map(|took| took.saturating_sub(latency));
+        if let Some(limit_bytes) = delay.and_then(|delay| self.estimate(grant.load_bytes, delay)) {
+            self.load.limit_bytes = self.load.limit_bytes.max(limit_bytes);
+        }
+    }
+
+    pub(super) fn note_commit(&mut self, ahead_bytes: u64, bytes: u64, took: Duration) {
+        let was_idle = ahead_bytes == 0 && bytes <= OPERATION * self.load.small_bytes;
+        let latency = match self.latency {
+            Some(known) if was_idle => took.min(known + known / 2 + LATENCY_STEP),
+            Some(known) => took.min(known),
+            None => took,
+        };
+        self.latency = Some(latency);
+        if let Some(limit_bytes) = self.estimate(ahead_bytes + bytes, took - latency) {
+            self.load.limit_bytes = limit_bytes;
+        }
+    }
+
+    /// Returns the next limit, given that `bytes` in flight have caused this delay. It falls quickly
+    /// and rises slowly, because a commit often finds a part of those bytes already written.
+    fn estimate(&self, bytes: u64, delay: Duration) -> Option<u64> {
+        let Load {
+            limit_bytes,
+            small_bytes,
+            ..
+        } = self.load;
+        let moved = u128::from(bytes) * QUEUE_TIME.as_micros() / delay.as_micros().max(1);
+        let moved = u64::try_from(moved).unwrap_or(u64::MAX);
+        let next = moved.clamp(limit_bytes / 4, limit_bytes + limit_bytes / 16);
+        let next = next.clamp(LIMIT_MIN * small_bytes, LIMIT_MAX * small_bytes);
+        (bytes >= MEASURABLE * small_bytes).then_some(next)
+    }
+}
