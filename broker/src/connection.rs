@@ -442,6 +442,11 @@ impl Connection {
         self.in_flight.is_empty() && self.input.is_empty() && self.output.is_empty()
     }
 
+    /// Whether bytes have been received that no request has taken yet.
+    pub fn has_input(&self) -> bool {
+        !self.input.is_empty()
+    }
+
     /// Releases empty buffers. Called when nothing has been received for a while.
     pub fn release_buffers(&mut self) {
         self.input.release();

@@ -28,6 +28,7 @@ mod pool;
 mod queue;
 mod round;
 mod submission;
+mod sync_group;
 mod task;
 mod write_back;
 
@@ -53,6 +54,7 @@ pub use queue::Lane;
 use queue::Queue;
 pub use round::Round;
 pub use submission::Submission;
+use sync_group::SyncGroup;
 pub use task::{DeletionTask, FlushTask, JournalTask, WriteBackTask};
 use write_back::Backlog;
 
@@ -93,6 +95,7 @@ struct DirQueue {
     queue: Mutex<Queue>,
     due: Mutex<Due>,
     backlog: Mutex<Backlog>,
+    sync_group: SyncGroup,
     /// One notifier for each [`Lane`].
     notifiers: [Arc<Notifier>; Lane::ALL.len()],
     write_back_notifier: Arc<Notifier>,
@@ -384,7 +387,10 @@ impl FlushQueue {
         let scheduler = dir.disk.scheduler();
         let permit = (bytes > 0).then(|| scheduler.acquire_if_idle(class, bytes));
         if let Some(None) = permit {
-            self.write_ranges(class, dirty);
+            let group = &self.lines[self.line_of(&dir)].sync_group;
+            group.after(bytes, scheduler.load().limit_bytes, || {
+                self.write_ranges(class, dirty);
+            });
         }
         let result = dir.while_syncing(|| flush.run());
         drop(permit);

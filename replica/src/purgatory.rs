@@ -13,6 +13,7 @@
 
 mod held;
 mod ready_list;
+mod resumed;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -25,6 +26,7 @@ use ready_list::Change;
 
 pub(crate) use held::{HeldWakeUps, wake_fetches};
 pub use ready_list::{Ready, ReadyList};
+pub(crate) use resumed::Raised;
 
 /// The polling interval for a woken request that must keep waiting. If a partition's lock was
 /// unavailable because of a stalled disk, the request is not registered there and would never be
@@ -38,6 +40,7 @@ pub struct ConnectionSignal {
     /// The numbers of the requests whose waiters have fired; see [`Waiter::bind`].
     fired: parking_lot::Mutex<Vec<u64>>,
     wake: Box<dyn Fn() + Send + Sync>,
+    resume: Option<Box<dyn Fn() + Send + Sync>>,
 }
 
 impl ConnectionSignal {
@@ -48,6 +51,21 @@ impl ConnectionSignal {
             raised: AtomicBool::new(false),
             fired: parking_lot::Mutex::default(),
             wake: Box::new(wake),
+            resume: None,
+        })
+    }
+
+    /// Like `new`, for an owner that can also run on the raising thread. An idle thread that holds no
+    /// lock may call `resume` instead of `wake`.
+    pub fn resumable(
+        wake: impl Fn() + Send + Sync + 'static,
+        resume: impl Fn() + Send + Sync + 'static,
+    ) -> Arc<ConnectionSignal> {
+        Arc::new(ConnectionSignal {
+            raised: AtomicBool::new(false),
+            fired: parking_lot::Mutex::default(),
+            wake: Box::new(wake),
+            resume: Some(Box::new(resume)),
         })
     }
 
@@ -105,7 +123,7 @@ impl Waiter {
             if request != UNBOUND {
                 self.signal.fired.lock().push(request);
             }
-            self.signal.raise();
+            resumed::raise(&self.signal);
         }
     }
 

@@ -7,6 +7,7 @@ mod admission;
 pub(crate) mod handover;
 mod listener;
 mod outbox;
+mod resumable;
 mod session;
 pub(crate) mod tls;
 

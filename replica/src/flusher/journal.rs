@@ -18,6 +18,7 @@ use super::round::Begun;
 use super::{DirQueue, FlushQueue, Job, Lane, Submission, submission};
 use crate::log_dirs::LogDir;
 use crate::partition::{Flush, Partition};
+use crate::purgatory::Raised;
 
 /// While both files of the journal are full, small flushes sync their own segments only if each
 /// thread then has at most this many to run. A longer queue is slower than the one `syncfs` that
@@ -212,10 +213,21 @@ impl FlushQueue {
             begun,
             mut rest,
         } = commit;
-        if !begun.is_empty() {
-            let _submission = Submission::begin();
-            self.commit_begun(&dir, begun);
-        }
+        // With several directories, a connection could keep this thread on another, stalled disk.
+        let bytes: u64 = begun.iter().map(|(_, flush)| flush.journal_bytes()).sum();
+        let is_lone = bytes <= u64::from(SMALL_BYTES) && !self.dirs.are_several();
+        let commit = || {
+            if !begun.is_empty() {
+                let _submission = Submission::begin();
+                self.commit_begun(&dir, begun);
+            }
+        };
+        let raised = if is_lone {
+            Some(Raised::during(commit))
+        } else {
+            commit();
+            None
+        };
         let line = &self.lines[self.line_of(&dir)];
         let mut due = line.due.lock();
         rest.small.append(&mut due.waiting.small);
@@ -227,6 +239,8 @@ impl FlushQueue {
         drop(due);
         if is_due_again {
             line.push(Job::Commit(dir), awake);
+        } else if let Some(raised) = raised {
+            raised.resume_here();
         }
     }
 

@@ -119,6 +119,36 @@ fn a_follower_and_a_consumer_are_woken_after_the_last_partition() {
 }
 
 #[test]
+fn an_idle_journal_runs_the_few_connections_of_a_lone_record_itself() {
+    for (connections, bytes, has_next, expected) in [
+        (2, SMALL, false, "resumed"),
+        (3, SMALL, false, "woken"),
+        (1, MEDIUM, false, "woken"),
+        (1, SMALL, true, "woken"),
+    ] {
+        let test = broker(&[]);
+        let (partition, seen) = (test.partition("t", 0), Arc::new(Mutex::new(Vec::new())));
+        let note = |how| {
+            let seen = Arc::clone(&seen);
+            move || seen.lock().push(how)
+        };
+        let signal = || ConnectionSignal::resumable(note("woken"), note("resumed"));
+        let wait = |_| FetchWait::new(Waiter::new(&signal()), 1);
+        let waits = Vec::from_iter((0..connections).map(wait));
+        for wait in &waits {
+            partition.watch(wait, partition.changes());
+        }
+        write(&test, "t", 0, bytes);
+        let running = start_all(&test);
+        if has_next {
+            write(&test, "t", 1, SMALL);
+        }
+        finish_all(&test, running);
+        assert_eq!(*seen.lock(), vec![expected; connections]);
+    }
+}
+
+#[test]
 fn large_flushes_run_side_by_side_and_a_small_write_waits_for_none_of_them() {
     for config in [&[][..], &[("ottla.journal.bytes", "0")]] {
         let test = broker(config);

@@ -105,8 +105,7 @@ impl FlushQueue {
         let backlog = &self.lines[self.line_of(dir)].backlog;
         let mut left_bytes = 2 * backlog.lock().total_bytes;
         while left_bytes > 0 {
-            let limit_bytes = dir.disk.scheduler().load().limit_bytes;
-            let piece_bytes = limit_bytes;
+            let piece_bytes = dir.disk.scheduler().load().limit_bytes / 2;
             if self.write_piece(dir, piece_bytes) < piece_bytes / 2 {
                 return;
             }

@@ -18,12 +18,13 @@ use ottla_storage::disk::RecordData;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::net::tcp::ReadHalf;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio::task::coop::unconstrained;
 use tokio::time::Sleep;
 
 use super::handover::Begun;
 use super::outbox::{Outbox, Sent, bytes_per_turn};
+use super::resumable::{Resumable, Signal, is_on_other_thread};
 use super::tls::{Tls, certified, handshake};
 use ottla_broker::broker::Broker;
 use ottla_broker::connection::{Connection, OUTPUT_BYTES_MAX};
@@ -70,10 +71,11 @@ pub(super) async fn serve(
             return CloseReason::TlsHandshake;
         }
     };
-    let notify = Arc::new(Notify::new());
-    let raised = Arc::clone(&notify);
-    let signal = ConnectionSignal::new(move || raised.notify_one());
-    let mut connection = Connection::new(Arc::clone(&broker), peer, listener, signal);
+    let resumable = Resumable::new().await;
+    let [signal, to_wake, to_resume] = [(); 3].map(|()| resumable.signal());
+    let of_requests =
+        ConnectionSignal::resumable(move || to_wake.wake(), move || to_resume.resume());
+    let mut connection = Connection::new(Arc::clone(&broker), peer, listener, of_requests);
     if let Some(principal) = principal {
         let identity = Identity::new(principal, peer.ip());
         broker.audit.login(&identity, "SSL", true);
@@ -89,15 +91,18 @@ pub(super) async fn serve(
         drain_until: None,
         broker,
     };
-    let reason = session.run(&mut socket, &mut tls, &notify, shutdown).await;
-    if reason == CloseReason::LoginFailed {
-        // kafka-python discards a response if it reads it together with the end of the stream.
-        let _ = tokio::time::timeout(REFUSAL_READ_MAX, client_ended(&socket)).await;
-    }
-    if let Some(tls) = &mut tls {
-        tls.send_close(&socket);
-    }
-    reason
+    let future = async move {
+        let reason = session.run(&mut socket, &mut tls, &signal, shutdown).await;
+        if reason == CloseReason::LoginFailed {
+            // kafka-python discards a response if it reads it together with the end of the stream.
+            let _ = tokio::time::timeout(REFUSAL_READ_MAX, client_ended(&socket)).await;
+        }
+        if let Some(tls) = &mut tls {
+            tls.send_close(&socket);
+        }
+        reason
+    };
+    resumable.run(future).await
 }
 
 /// Performs the TLS handshake. On a listener without SASL, also returns the principal from the
@@ -147,7 +152,7 @@ impl Session {
         mut self,
         socket: &mut TcpStream,
         tls: &mut Option<Box<Tls>>,
-        notify: &Notify,
+        signal: &Signal,
         shutdown: watch::Receiver<bool>,
     ) -> CloseReason {
         let (mut reader, writer) = socket.split();
@@ -159,6 +164,10 @@ impl Session {
         let mut received_bytes = 0;
         let mut has_received = false;
         loop {
+            // A new request may take long, and so runs only on a network thread.
+            while is_on_other_thread() && self.connection.has_input() {
+                tokio::task::yield_now().await;
+            }
             let now = self.broker.clock.now();
             if std::mem::take(&mut has_received) {
                 self.connection.note_received(now);
@@ -177,7 +186,7 @@ impl Session {
             if was_held && self.outbox.backlog_bytes() < OUTPUT_BYTES_MAX {
                 // A signal may have arrived while nothing was processed. The socket is read first,
                 // because a follower's reports must not wait for the rest of its window.
-                notify.notify_one();
+                signal.wake();
             } else if again || sent == Sent::Turn || moved_bytes >= turn_end {
                 turn_end = moved_bytes + turn_bytes;
                 tokio::task::yield_now().await;
@@ -196,7 +205,7 @@ impl Session {
                     Ok(bytes) => Event::Received(bytes),
                     Err(_) => Event::Failed,
                 },
-                () = notify.notified() => Event::Signal,
+                () = signal.raised() => Event::Signal,
                 end = client_ended(writer), if self.connection.is_full() => Event::Ended.if_ok(end),
                 ready = writer.writable(), if sent == Sent::Blocked => Event::Writable.if_ok(ready),
                 read = self.outbox.cold_part(), if sent == Sent::Cold => {

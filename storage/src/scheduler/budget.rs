@@ -179,13 +179,15 @@ impl<W> ByteBudget<W> {
     }
 
     /// Ends a transfer. Its time can raise the limit, so that a fast disk is used fully although it
-    /// gets no commits. Only a commit's time lowers it.
+    /// gets no commits. It includes CPU time, so it lowers the limit only if it is far too long.
     pub(super) fn finish(&mut self, grant: Grant, took: Option<Duration>) {
         self.load.in_flight_bytes -= grant.charged_bytes;
         let latency = self.latency.unwrap_or(QUEUE_TIME);
-        let delay = took.map(|took| took.saturating_sub(latency));
-        if let Some(limit_bytes) = delay.and_then(|delay| self.estimate(grant.load_bytes, delay)) {
-            self.load.limit_bytes = self.load.limit_bytes.max(limit_bytes);
+        if let Some(delay) = took.map(|took| took.saturating_sub(latency))
+            && let Some(limit_bytes) = self.estimate(grant.load_bytes, delay)
+            && (limit_bytes > self.load.limit_bytes || delay > 3 * QUEUE_TIME)
+        {
+            self.load.limit_bytes = limit_bytes;
         }
     }
 

@@ -1,0 +1,189 @@
+//! A connection's future that another thread can poll in place of its task.
+//!
+//! The thread that has committed a lone record does so to send the responses without waking a
+//! network thread. It polls with the task's waker, so sockets and timers still wake the task. The
+//! future asks [`is_on_other_thread`] before it starts anything new, and leaves that to its task.
+
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll, Waker};
+
+use ottla_broker::observe::panics;
+use ottla_broker::request::reply::CloseReason;
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+
+thread_local! {
+    static IS_RESUMING: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Whether the calling code runs in [`Signal::resume`], and not in its task.
+pub(super) fn is_on_other_thread() -> bool {
+    IS_RESUMING.get()
+}
+
+enum State {
+    Running(Pin<Box<dyn Future<Output = CloseReason> + Send>>),
+    Ended(CloseReason),
+}
+
+/// The part of a connection's task that other threads can reach. Only the task keeps it alive.
+pub(super) struct Resumable {
+    state: Mutex<State>,
+    signal: Arc<Signal>,
+}
+
+/// Tells a connection that it has work.
+pub(super) struct Signal {
+    is_raised: AtomicBool,
+    task: Waker,
+    runtime: Handle,
+    future: Weak<Resumable>,
+}
+
+impl Resumable {
+    /// Prepares the calling task for [`Resumable::run`].
+    pub(super) async fn new() -> Arc<Resumable> {
+        let task = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
+        Arc::new_cyclic(|future| Resumable {
+            state: Mutex::new(State::Ended(CloseReason::Shutdown)),
+            signal: Arc::new(Signal {
+                is_raised: AtomicBool::new(false),
+                task,
+                runtime: Handle::current(),
+                future: Weak::clone(future),
+            }),
+        })
+    }
+
+    pub(super) fn signal(&self) -> Arc<Signal> {
+        Arc::clone(&self.signal)
+    }
+
+    /// Runs the future to its end, in the task that has called [`Resumable::new`].
+    pub(super) fn run(
+        self: Arc<Self>,
+        future: impl Future<Output = CloseReason> + Send + 'static,
+    ) -> impl Future<Output = CloseReason> {
+        *self.state.lock() = State::Running(Box::pin(future));
+        poll_fn(move |cx| self.state.lock().poll(cx))
+    }
+}
+
+impl State {
+    /// A future that has ended or panicked is never polled again.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
+        let mut future = match std::mem::replace(self, State::Ended(CloseReason::Panic)) {
+            State::Running(future) => future,
+            State::Ended(reason) => {
+                *self = State::Ended(reason);
+                return Poll::Ready(reason);
+            }
+        };
+        let polled = future.as_mut().poll(cx);
+        *self = match polled {
+            Poll::Ready(reason) => State::Ended(reason),
+            Poll::Pending => State::Running(future),
+        };
+        polled
+    }
+}
+
+impl Signal {
+    pub(super) fn wake(&self) {
+        self.is_raised.store(true, Ordering::Release);
+        self.task.wake_by_ref();
+    }
+
+    /// Like [`Signal::wake`], but polls the future on this thread unless its task is running.
+    pub(super) fn resume(&self) {
+        self.is_raised.store(true, Ordering::Release);
+        let future = self.future.upgrade();
+        let state = future.as_ref().and_then(|one| one.state.try_lock());
+        let polled = state.and_then(|mut state| {
+            let _runtime = self.runtime.enter();
+            IS_RESUMING.set(true);
+            let polled = panics::catch(|| state.poll(&mut Context::from_waker(&self.task)));
+            IS_RESUMING.set(false);
+            polled
+        });
+        if polled != Some(Poll::Pending) {
+            self.task.wake_by_ref();
+        }
+    }
+
+    /// Completes once the signal has been raised. Cancel safe.
+    pub(super) fn raised(&self) -> impl Future<Output = ()> {
+        poll_fn(|_| match self.is_raised.swap(false, Ordering::AcqRel) {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use super::*;
+
+    /// Starts a task that calls `step` for each signal, until that returns a reason.
+    fn start(
+        runtime: &tokio::runtime::Runtime,
+        mut step: impl FnMut() -> Option<CloseReason> + Send + 'static,
+    ) -> (Arc<Signal>, tokio::task::JoinHandle<CloseReason>) {
+        let (sender, signal) = mpsc::channel();
+        let task = runtime.spawn(async move {
+            let resumable = Resumable::new().await;
+            let signal = resumable.signal();
+            let future = async move {
+                sender.send(Arc::clone(&signal)).unwrap();
+                loop {
+                    signal.raised().await;
+                    if let Some(reason) = step() {
+                        return reason;
+                    }
+                }
+            };
+            resumable.run(future).await
+        });
+        runtime.block_on(tokio::task::yield_now());
+        (signal.recv().unwrap(), task)
+    }
+
+    /// Its tasks run only inside `block_on`.
+    fn runtime() -> tokio::runtime::Runtime {
+        (tokio::runtime::Builder::new_current_thread().build()).unwrap()
+    }
+
+    #[test]
+    fn a_resumed_future_runs_at_once_and_its_task_gets_the_result() {
+        let (runtime, (sender, steps)) = (runtime(), mpsc::channel());
+        let mut reasons = [None, None, Some(CloseReason::Network)].into_iter();
+        let (signal, task) = start(&runtime, move || {
+            sender.send(is_on_other_thread()).unwrap();
+            reasons.next().unwrap()
+        });
+        signal.resume();
+        assert_eq!(steps.try_recv(), Ok(true));
+        signal.wake();
+        assert!(steps.try_recv().is_err());
+        runtime.block_on(tokio::task::yield_now());
+        assert_eq!(steps.try_recv(), Ok(false));
+        (0..2).for_each(|_| signal.resume());
+        assert_eq!(runtime.block_on(task).unwrap(), CloseReason::Network);
+        signal.resume();
+    }
+
+    #[test]
+    fn a_panic_on_the_resuming_thread_closes_only_the_connection() {
+        let runtime = runtime();
+        let (signal, task) = start(&runtime, || panic!("a handler has a bug"));
+        signal.resume();
+        assert!(!is_on_other_thread());
+        assert_eq!(runtime.block_on(task).unwrap(), CloseReason::Panic);
+    }
+}
