@@ -78,7 +78,7 @@ compat *ARGS:
 conformance *ARGS:
     scripts/conformance {{ARGS}}
 
-# Benchmarks: just bench defaults, just bench scenarios S1 --scale 0.2, just bench floors
+# Benchmarks: just bench headline, just bench latency --scale 0.2, just bench floors
 bench *ARGS:
     scripts/bench {{ARGS}}
 

@@ -12,13 +12,14 @@ use crate::cold::chill;
 use crate::http::printed;
 use crate::peer::{Kind, Peer, Places};
 use crate::replay;
-use crate::report::Report;
+use crate::runner::Run;
 
 const TOPIC: &str = "kept";
 const PARTITIONS: i32 = 8;
 const LINK_TIMEOUT: Duration = Duration::from_secs(1_800);
 
-pub fn run(places: &Places, gigabytes: f64) -> Result<Report> {
+pub(crate) fn measure(run: &mut Run<'_>) -> Result<()> {
+    let (places, gigabytes) = (run.places, 10.0 * run.scale);
     let source = filled(places, gigabytes)?;
     let (expected, logs) = (ends(&source)?, source.folder().join("data"));
     let folder = TempDir::with_prefix_in("archive-", &places.data)?;
@@ -48,16 +49,11 @@ pub fn run(places: &Places, gigabytes: f64) -> Result<Report> {
         ends(&target)? == expected,
         "the restored topic ends elsewhere"
     );
-    let mut report = Report::default();
-    report.add(Kind::Ottla, "cp and sync, MB/s", gigabytes * 1e3 / disk);
+    run.add("cp and sync, MB/s", gigabytes * 1e3 / disk);
     for (name, took) in [("backup", backup), ("restore", restore), ("link", link)] {
-        report.add(
-            Kind::Ottla,
-            &format!("{name}, times that rate"),
-            disk / took,
-        );
+        run.add(&format!("{name}, times that rate"), disk / took);
     }
-    Ok(report)
+    Ok(())
 }
 
 fn catch_up(source: &Peer, target: &Peer) -> Result<()> {

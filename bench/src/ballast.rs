@@ -23,7 +23,7 @@ const STEP_BYTES: u64 = 2 << 20;
 
 /// Runs `work`, which is expected to write `bytes` bytes, while a ballast file releases warm memory
 /// for it.
-pub fn during<T>(folder: &Path, bytes: u64, work: impl FnOnce() -> Result<T>) -> Result<T> {
+pub(crate) fn during<T>(folder: &Path, bytes: u64, work: impl FnOnce() -> Result<T>) -> Result<T> {
     let held = bytes.min(machine_bytes("MemAvailable:")? / 2);
     let mut file = tempfile::tempfile_in(folder)?;
     // Reading a sparse file fills the page cache without any disk writes.

@@ -16,7 +16,7 @@ use crate::{drain, paced, process, replay, stored};
 const BATCH_BYTES: usize = 262_144;
 
 /// A producer writes `bytes_per_second` during the read. It is first measured `alone`.
-pub fn measure(
+pub(crate) fn measure(
     target: &Target,
     bytes: u64,
     bytes_per_second: f64,
@@ -38,7 +38,7 @@ pub fn measure(
         paced::beside(target, bytes_per_second, alone, name, report, catch_up)
     })?;
     stored::agree(&target.bootstrap, &topic, written.records, read.records)?;
-    let mut add = |figure: &str, value: f64| report.add(target.kind, figure, value);
+    let mut add = |figure: &str, value: f64| report.add(figure, value);
     let gigabytes = read.bytes as f64 / 1e9;
     add(
         "catch-up, MB/s",

@@ -25,7 +25,7 @@ const OFFSET_COMMIT_VERSION: i16 = 7;
 
 /// The parameters of the load.
 #[derive(Clone, Debug)]
-pub struct Load {
+pub(crate) struct Load {
     pub bootstrap: String,
     /// The groups, with one connection each.
     pub groups: Vec<String>,
@@ -42,7 +42,7 @@ pub struct Load {
 
 /// The result of a run.
 #[derive(Debug)]
-pub struct Outcome {
+pub(crate) struct Outcome {
     pub commits: u64,
     pub elapsed: Duration,
     /// The latency from each request to its response, in microseconds.
@@ -52,7 +52,7 @@ pub struct Outcome {
 impl Load {
     /// Creates a topic, and groups whose first commit has succeeded. Each request of the load
     /// commits one offset.
-    pub fn prepare(target: &Target, groups: usize) -> Result<Load> {
+    pub(crate) fn prepare(target: &Target, groups: usize) -> Result<Load> {
         let topic = target.topic(10, &[])?;
         let groups: Vec<_> = (0..groups).map(|_| target.group()).collect();
         let mut client = target.client()?;
@@ -72,7 +72,7 @@ impl Load {
     }
 
     /// Sends `commits` unmeasured commits, and returns their rate per second.
-    pub fn warm_up(&mut self, commits: u64) -> Result<f64> {
+    pub(crate) fn warm_up(&mut self, commits: u64) -> Result<f64> {
         let done = send(&Load {
             commits,
             ..self.clone()
@@ -207,7 +207,7 @@ fn send(load: &Load) -> Result<Outcome> {
 }
 
 /// Commits one offset for each of `groups` groups, pipelined over one connection.
-pub fn one_each(target: &Target, groups: usize) -> Result<()> {
+pub(crate) fn one_each(target: &Target, groups: usize) -> Result<()> {
     let topic = Load::prepare(target, 1)?.topic;
     let mut stream = replay::connect(&target.bootstrap, &Access::default())?;
     let (mut received, mut chunk) = (Vec::new(), vec![0; 1 << 16]);
@@ -241,7 +241,7 @@ fn check(load: &Load, last: i64) -> Result<()> {
     Ok(())
 }
 
-pub fn measure(target: &Target, load: &Load, report: &mut Report) -> Result<()> {
+pub(crate) fn measure(target: &Target, load: &Load, report: &mut Report) -> Result<()> {
     let own = process::Meter::start(&[std::process::id()])?;
     let (done, cpu) = target.cpu_of(|| send(load))?;
     let own = own.seconds()?;
@@ -250,7 +250,7 @@ pub fn measure(target: &Target, load: &Load, report: &mut Report) -> Result<()> 
         load.first_offset + (done.commits / load.groups.len() as u64) as i64 - 1,
     )?;
     let millions = done.commits as f64 / 1e6;
-    let mut row = |name: &str, value: f64| report.add(target.kind, name, value);
+    let mut row = |name: &str, value: f64| report.add(name, value);
     row(
         "commits (requests)/s",
         done.commits as f64 / done.elapsed.as_secs_f64(),

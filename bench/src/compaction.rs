@@ -14,50 +14,24 @@ use std::fs;
 use std::io::Write as _;
 use std::time::{Duration, Instant, SystemTime};
 
-use crate::options::Common;
 use crate::report::Report;
-use crate::target::{Durability, Target};
+use crate::target::Target;
 use crate::wire::owned;
 use crate::{paced, replay, stored};
-
-#[derive(Clone, Debug, clap::Args)]
-pub struct Plan {
-    #[command(flatten)]
-    common: Common,
-    #[arg(long, default_value_t = 3)]
-    pairs: u32,
-    #[arg(long, default_value_t = 1.0)]
-    gigabytes: f64,
-    /// How often a key is written, on average
-    #[arg(long, default_value_t = 10)]
-    versions: u64,
-    /// Durability class of both brokers
-    #[arg(long, default_value = "memory")]
-    durability: Durability,
-}
 
 const RECORD_BYTES: usize = 1000;
 const BATCH_RECORDS: u64 = 16;
 const IN_FLIGHT: usize = 5;
 const SEGMENT_BYTES: u64 = 64 << 20;
-pub const SETTINGS: [&str; 2] = [
+pub(crate) const SETTINGS: [&str; 2] = [
     "log.cleaner.backoff.ms=20",
     "replica.high.watermark.checkpoint.interval.ms=100",
 ];
-const ALONE: Duration = Duration::from_secs(5);
 const LIMIT: Duration = Duration::from_secs(180);
-
-pub fn run(plan: &Plan) -> Result<()> {
-    let bytes = (plan.gigabytes * 1e9) as u64;
-    plan.common
-        .loading(plan.pairs, &SETTINGS, plan.durability, |target, report| {
-            measure(target, bytes, plan.versions, ALONE, report).map(drop)
-        })
-}
 
 /// Returns the topic, and for each key the number of its last record. A record's value starts with
 /// its number.
-pub fn measure(
+pub(crate) fn measure(
     target: &Target,
     bytes: u64,
     versions: u64,
@@ -97,7 +71,7 @@ pub fn measure(
         f64::NAN
     };
     let gigabytes = before as f64 / 1e9;
-    let mut add = |figure: &str, value: f64| report.add(target.kind, figure, value);
+    let mut add = |figure: &str, value: f64| report.add(figure, value);
     add(
         "compaction, MB/s of input",
         gigabytes * 1000.0 / took.as_secs_f64(),

@@ -14,7 +14,7 @@ use crate::target::Durability;
 use crate::{process, replay, stored};
 
 /// The parameters of the load on one broker.
-pub struct Load {
+pub(crate) struct Load {
     pub topics: Topics,
     /// How many more times a batch is written to every partition, after the first time.
     pub rounds: u32,
@@ -39,7 +39,12 @@ struct Run<'a> {
 }
 
 /// Runs the benchmark on one broker, and returns the stopped broker with its files.
-pub fn run_once(load: &Load, kind: Kind, places: &Places, report: &mut Report) -> Result<Peer> {
+pub(crate) fn run_once(
+    load: &Load,
+    kind: Kind,
+    places: &Places,
+    report: &mut Report,
+) -> Result<Peer> {
     let mut run = Run {
         load,
         peer: Peer::start_with(kind, places, &SETTINGS)?,
@@ -66,7 +71,7 @@ pub fn run_once(load: &Load, kind: Kind, places: &Places, report: &mut Report) -
 
 impl Run<'_> {
     fn add(&mut self, figure: &str, value: f64) {
-        self.report.add(self.peer.kind, figure, value);
+        self.report.add(figure, value);
     }
 
     fn resident(&self) -> Result<f64> {

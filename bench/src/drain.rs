@@ -20,7 +20,7 @@ const EMPTY_RESPONSES_MAX: u32 = 40;
 
 /// The parameters of the load, which reads partition 0.
 #[derive(Clone, Debug)]
-pub struct Load {
+pub(crate) struct Load {
     pub bootstrap: String,
     pub topic: String,
     /// The maximum size of one response.
@@ -36,7 +36,12 @@ pub struct Load {
 impl Load {
     /// Returns a load that reads once, in fetches of 1 MB, the `records` that the replayer wrote to
     /// an empty partition in batches of `batch_bytes`.
-    pub fn whole(bootstrap: &str, topic: &str, batch_bytes: usize, records: u64) -> Result<Load> {
+    pub(crate) fn whole(
+        bootstrap: &str,
+        topic: &str,
+        batch_bytes: usize,
+        records: u64,
+    ) -> Result<Load> {
         let (batch, batch_records) = replay::batch(batch_bytes, 1000)?;
         Ok(Load {
             bootstrap: bootstrap.to_owned(),
@@ -52,17 +57,17 @@ impl Load {
 
 /// The result of a run.
 #[derive(Debug, Default)]
-pub struct Outcome {
+pub(crate) struct Outcome {
     pub bytes: u64,
     pub records: u64,
     pub elapsed: Duration,
 }
 
-pub fn run(load: &Load) -> Result<Outcome> {
+pub(crate) fn run(load: &Load) -> Result<Outcome> {
     run_with(load, &Access::default())
 }
 
-pub fn run_with(load: &Load, access: &Access) -> Result<Outcome> {
+pub(crate) fn run_with(load: &Load, access: &Access) -> Result<Outcome> {
     let mut stream = connect(&load.bootstrap, access)?;
     let started = Instant::now();
     let mut outcome = Outcome::default();

@@ -9,35 +9,18 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::member::{self, Connection, MemberState, Membership, Wish};
-use crate::options::Common;
-use crate::report::Report;
-use crate::target::{Durability, Target};
+use crate::peer::Peer;
+use crate::runner::Run;
+use crate::target::Target;
 use crate::{commits, process};
-
-#[derive(Clone, Debug, clap::Args)]
-pub struct Plan {
-    #[command(flatten)]
-    common: Common,
-    #[arg(long, default_value_t = 3)]
-    pairs: u32,
-    /// Groups with one committed offset each
-    #[arg(long, default_value_t = 100_000)]
-    groups: usize,
-}
 
 /// The number of concurrent connection attempts. Kafka's listen backlog is 50.
 const CONNECTING: usize = 32;
 /// A rebalance that takes longer than this is considered stuck.
 const LIMIT: Duration = Duration::from_secs(180);
 
-pub fn run(plan: &Plan) -> Result<()> {
-    let load = |target: &Target, report: &mut Report| many_groups(plan, target, report);
-    plan.common
-        .loading(plan.pairs, &[], Durability::Memory, load)
-}
-
 /// The members of one group, oldest first.
-pub struct Crowd {
+pub(crate) struct Crowd {
     /// The settings for the members that join next.
     pub membership: Membership,
     connections: Vec<Connection>,
@@ -50,7 +33,7 @@ pub struct Crowd {
 }
 
 #[derive(Default)]
-pub struct Rebalance {
+pub(crate) struct Rebalance {
     pub seconds: f64,
     /// How long a partition had no owner, on average.
     pub paused_seconds: f64,
@@ -59,7 +42,12 @@ pub struct Rebalance {
 impl Crowd {
     /// Opens the connections for all future members, a few at a time. Opening all at once would
     /// overflow the listen backlog, and the kernel's retries would look like a slow coordinator.
-    pub fn connect(target: &Target, topic: &str, partitions: i32, members: usize) -> Result<Crowd> {
+    pub(crate) fn connect(
+        target: &Target,
+        topic: &str,
+        partitions: i32,
+        members: usize,
+    ) -> Result<Crowd> {
         let (runtime, group) = (Runtime::new()?, target.group());
         target.client()?.find_coordinator(&group)?;
         let mut connections = Vec::new();
@@ -92,7 +80,7 @@ impl Crowd {
         })
     }
 
-    pub fn join(&mut self, members: usize) -> &mut Crowd {
+    pub(crate) fn join(&mut self, members: usize) -> &mut Crowd {
         self.changed.get_or_insert_with(Instant::now);
         for connection in self.connections.drain(..members) {
             let (state, told) = watch::channel(MemberState::Joining);
@@ -105,7 +93,7 @@ impl Crowd {
     }
 
     /// Ends the oldest `members` members.
-    pub fn end(&mut self, members: usize, how: Wish) -> &mut Crowd {
+    pub(crate) fn end(&mut self, members: usize, how: Wish) -> &mut Crowd {
         self.changed.get_or_insert_with(Instant::now);
         for (_, wish) in self.members.drain(..members) {
             wish.send_replace(how);
@@ -114,7 +102,7 @@ impl Crowd {
     }
 
     /// Waits until all members are in the same new generation and share the partitions evenly.
-    pub fn stable(&mut self) -> Result<Rebalance> {
+    pub(crate) fn stable(&mut self) -> Result<Rebalance> {
         let began = self
             .changed
             .take()
@@ -154,7 +142,7 @@ impl Crowd {
     }
 
     /// Makes all members leave, so that the group can be deleted.
-    pub fn disperse(mut self) -> Result<()> {
+    pub(crate) fn disperse(mut self) -> Result<()> {
         self.end(self.members.len(), Wish::Leave);
         let all = async { timeout(LIMIT, self.tasks.join_all()).await };
         self.runtime
@@ -166,9 +154,11 @@ impl Crowd {
 }
 
 /// Commits one offset for each of many groups, and then lists all groups.
-fn many_groups(plan: &Plan, target: &Target, report: &mut Report) -> Result<()> {
+pub(crate) fn many_groups(run: &mut Run<'_>) -> Result<()> {
+    let (peer, groups) = (Peer::start(run.kind, run.places)?, run.count(100_000));
+    let target = &Target::of(&peer, run.durability);
     let before = process::resident_bytes(target.pids[0])?;
-    commits::one_each(target, plan.groups)?;
+    commits::one_each(target, groups)?;
     let after = process::resident_bytes(target.pids[0])?;
     let mut client = target.client()?;
     // The first call warms up the JVM; the second is measured.
@@ -176,13 +166,8 @@ fn many_groups(plan: &Plan, target: &Target, report: &mut Report) -> Result<()> 
     let started = Instant::now();
     let listed = client.list_groups()?;
     let took = started.elapsed();
-    ensure!(
-        listed >= plan.groups,
-        "{listed} of {} groups are listed",
-        plan.groups
-    );
-    let groups = plan.groups;
-    let mut row = |name: &str, value: f64| report.add(target.kind, name, value);
+    ensure!(listed >= groups, "{listed} of {groups} groups are listed");
+    let mut row = |name: &str, value: f64| run.add(name, value);
     row(
         &format!("{groups} groups: listed in, ms"),
         took.as_secs_f64() * 1000.0,

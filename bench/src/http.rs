@@ -11,6 +11,7 @@ use crate::paced::{Load, Paced, quantile_ms};
 use crate::peer::{Kind, Peer, Places};
 use crate::replay;
 use crate::report::Report;
+use crate::runner::Run;
 use crate::spread::{self, Topics};
 
 const TOPIC: &str = "live";
@@ -19,11 +20,12 @@ const SPAN: Duration = Duration::from_secs(5);
 /// Periods with and without scrapes alternate, so that both see the same background load.
 const ROUNDS: u32 = 5;
 
-pub fn run(places: &Places, scrapes: u32) -> Result<Report> {
-    let mut report = Report::default();
+pub(crate) fn measure(run: &mut Run<'_>) -> Result<()> {
+    let (places, scrapes_of_round) = (run.places, run.amount(2_000.0) as u32);
+    let report = &mut run.report;
     for _ in 0..3 {
-        first_message(places, &mut report)?;
-        produce(places, &mut report)?;
+        first_message(places, report)?;
+        produce(places, report)?;
     }
     let mut peer = Peer::start_with(Kind::Ottla, places, &["ottla.durability=memory"])?;
     let many = Topics {
@@ -41,11 +43,11 @@ pub fn run(places: &Places, scrapes: u32) -> Result<Report> {
     let site = format!("http://{}", peer.http());
     for line in printed(Command::new(console).args(["time", &site]))?.lines() {
         let (figure, value) = line.split_once('\t').context(line.to_owned())?;
-        report.add(Kind::Ottla, figure, value.parse()?);
+        report.add(figure, value.parse()?);
     }
-    scrape(&peer, scrapes / ROUNDS, &mut report)?;
+    scrape(&peer, scrapes_of_round, report)?;
     peer.stop()?;
-    Ok(report)
+    Ok(())
 }
 
 /// Writes each of a million keys twice, so that the topic's past has as many.
@@ -82,7 +84,6 @@ fn first_message(places: &Places, report: &mut Report) -> Result<()> {
     ottla(&["produce", TOPIC, "hello"])?;
     ensure!(ottla(&["consume", TOPIC, "-n", "1"])? == "hello\n");
     report.add(
-        Kind::Ottla,
         "start, produce and consume, ms",
         began.elapsed().as_secs_f64() * 1e3,
     );
@@ -136,15 +137,10 @@ fn produce(places: &Places, report: &mut Report) -> Result<()> {
         press(&peer, &format!("/produce/{TOPIC}"), &["-s", &script])?;
     let stored = peer.client()?.end_offset(TOPIC, 0)? as f64;
     report.add(
-        Kind::Ottla,
         "single records stored a second, on one core",
         stored / seconds,
     );
-    report.add(
-        Kind::Ottla,
-        "broker CPU for each, microseconds",
-        cpu * 1e6 / stored,
-    );
+    report.add("broker CPU for each, microseconds", cpu * 1e6 / stored);
     peer.stop()?;
     Ok(())
 }
@@ -172,7 +168,7 @@ fn scrape(peer: &Peer, per_round: u32, report: &mut Report) -> Result<()> {
         std::thread::sleep(SPAN);
         let (alone, began) = (paced.finish()?, Instant::now());
         let ((), beside) = Paced::during(&load, || (0..per_round).try_for_each(once))?;
-        let mut add = |figure: &str, value| report.add(Kind::Ottla, figure, value);
+        let mut add = |figure: &str, value| report.add(figure, value);
         add(
             "a scrape of 10,000 partitions, ms",
             began.elapsed().as_secs_f64() * 1e3 / f64::from(per_round),

@@ -10,9 +10,9 @@ use rustix::io::{ReadWriteFlags, preadv2};
 use std::io::{IoSliceMut, Write as _};
 use std::process::Command;
 
+use crate::http::printed;
 use crate::peer::Places;
-use crate::scale::callgrind::{Counted, Counts, Scope};
-use crate::scale::output;
+use crate::scale::callgrind::{Counted, Counts};
 use crate::scale::work::{KB_16, SMALL, Step, Topic};
 
 const ROUNDS: usize = 5;
@@ -55,7 +55,7 @@ const COUNTERS: [fn(&Counts) -> f64; 3] = [|c| c.instructions, |c| c.atomics, |c
 
 /// Returns the values of [`COLUMNS`] per request, for each hot path of a single broker.
 pub fn count(places: &Places) -> Result<Vec<(&'static str, [f64; 3])>> {
-    let broker = Counted::start(places, 1, Scope::RequestCore)?;
+    let broker = Counted::start(places, 1)?;
     let mut rows = Vec::new();
     for (index, &(name, partitions, class, work)) in PATHS.iter().enumerate() {
         let topic = Topic::create(&broker.peer, &format!("path-{index:02}"), partitions, class)?;
@@ -82,7 +82,7 @@ pub fn count_replicated(places: &Places) -> Result<[f64; 3]> {
 /// which can happen under valgrind on a busy machine. The count then starts again.
 fn replicated_rounds(places: &Places) -> Result<Vec<Counts>> {
     for _ in 0..REPLICATED_ATTEMPTS {
-        let (leader, follower) = Counted::start_with_other(places, Scope::RequestCore)?;
+        let (leader, follower) = Counted::start_with_other(places)?;
         let step = Topic::produce_replicated(&leader.peer, &follower, REPLICATED_PARTITIONS);
         let rounds = step.and_then(|mut step| leader.rounds(&mut step, ROUNDS, STEPS));
         if !Topic::has_changed_leader(&follower)? {
@@ -95,7 +95,7 @@ fn replicated_rounds(places: &Places) -> Result<Vec<Counts>> {
 
 /// Describes everything other than the source code that the counts depend on.
 pub fn conditions(places: &Places) -> Result<String> {
-    let compiler = output(Command::new("rustc").arg("--version"))?;
+    let compiler = printed(Command::new("rustc").arg("--version"))?;
     // valgrind presents the same virtual processor on every x86 machine with AVX2.
     let has_avx2 = std::fs::read_to_string("/proc/cpuinfo")?.contains(" avx2");
     let vectors = if has_avx2 { " with AVX2" } else { "" };

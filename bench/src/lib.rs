@@ -1,64 +1,55 @@
-//! Load generators and the benchmarks built from them.
+//! The benchmark: one runner, a table of parts, one file of results and the page made from it.
 //!
-//! All code here uses TCP and `/proc` and is independent of the broker under test, so the same
-//! program can measure another broker. The generators are as cheap as possible: [`replay`] resends
-//! one pre-encoded batch, and [`drain`] lets the kernel discard the fetched records. Two cores are
-//! enough to saturate a broker. [`commits`] and [`groups`] generate consumer group load, [`spread`]
-//! writes to many partitions, and [`paced`] is a producer with a fixed schedule. The other modules
-//! are rows of the comparison with Apache Kafka; they start fresh brokers and stop them afterwards.
-//! `scenarios` runs them from one table and writes their page; `defaults` compares both brokers
-//! with default settings. [`fleet`] measures the operation of a cluster, and only on Ottla.
+//! [`runner`] runs the parts of `parts.rs` on each broker in turn. All code here uses TCP and
+//! `/proc` and is independent of the broker under test, so the same program can measure another
+//! broker. The load generators are as cheap as possible: [`replay`] resends one pre-encoded batch,
+//! and `drain` lets the kernel discard the fetched records. Two cores are enough to saturate a
+//! broker. `docs/contributing/benchmarks.md` has the method.
 
-pub mod backup;
-pub mod ballast;
-pub mod cold;
-pub mod commits;
-pub mod compaction;
-pub mod control;
-#[cfg(feature = "librdkafka")]
-pub mod defaults;
-pub mod density;
-pub mod drain;
-pub mod fleet;
-pub mod fsync;
-pub mod groups;
-pub mod http;
+mod backup;
+mod ballast;
+mod cluster;
+mod cold;
+mod commits;
+mod compaction;
+mod control;
+mod density;
+mod disk;
+mod drain;
+mod fleet;
+mod groups;
+mod http;
 pub mod instructions;
-pub mod member;
+mod member;
 pub mod options;
-pub mod paced;
-mod pages;
+mod paced;
+mod page;
+mod parts;
 pub mod peer;
-pub mod process;
+mod process;
 pub mod queue;
-#[cfg(feature = "librdkafka")]
-pub mod real_client;
-pub mod recovery;
+mod real_client;
+mod recovery;
 pub mod replay;
-pub mod replicas;
-pub mod report;
-pub mod requests;
-pub mod restore;
-pub mod scale;
-pub mod scaling;
-#[cfg(feature = "librdkafka")]
-pub mod scenarios;
-pub mod schemas;
-pub mod side_by_side;
-pub mod single;
-pub mod spread;
-#[cfg(feature = "librdkafka")]
-pub mod state;
+mod report;
+mod requests;
+mod restore;
+mod results;
+pub mod runner;
+mod scale;
+mod scaling;
+mod schemas;
+mod spread;
+mod state;
 pub mod stored;
-pub mod sync;
-pub mod tables;
+mod tables;
 pub mod target;
-pub mod tier;
-pub mod tls;
-#[cfg(feature = "librdkafka")]
-pub mod traffic;
-pub mod transactions;
-pub mod views;
+mod tier;
+mod tls;
+mod traffic;
+mod transactions;
+mod views;
+mod volume;
 pub mod wire;
 
 /// Joins a thread and returns its result, propagating a panic.

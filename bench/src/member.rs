@@ -32,7 +32,7 @@ const PROTOCOL: &str = "range";
 
 /// The settings shared by all members of a group.
 #[derive(Clone, Debug)]
-pub struct Membership {
+pub(crate) struct Membership {
     pub group: String,
     pub topic: String,
     pub partitions: i32,
@@ -45,27 +45,27 @@ pub struct Membership {
 
 /// A member's state. The generation is that of its last assignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MemberState {
+pub(crate) enum MemberState {
     Joining,
     Assigned { generation: i32, partitions: usize },
 }
 
 /// A command to a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wish {
+pub(crate) enum Wish {
     Stay,
     Leave,
     /// Exit without leaving the group.
     Die,
 }
 
-pub struct Connection {
+pub(crate) struct Connection {
     stream: TcpStream,
 }
 
 impl Connection {
     /// Connects, and returns once the broker has accepted the connection.
-    pub async fn open(bootstrap: &str) -> Result<Connection> {
+    pub(crate) async fn open(bootstrap: &str) -> Result<Connection> {
         let stream = TcpStream::connect(bootstrap).await?;
         stream.set_nodelay(true)?;
         let mut connection = Connection { stream };
@@ -90,7 +90,7 @@ impl Connection {
 }
 
 /// Runs one member from its first request until it exits.
-pub async fn run(
+pub(crate) async fn run(
     connection: Connection,
     membership: Membership,
     state: watch::Sender<MemberState>,

@@ -1,127 +1,93 @@
-//! The flags shared by all benchmarks that start brokers, and the alternating runs that they
-//! configure.
+//! The command line of the benchmark.
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use crate::peer::{Kind, Peer, Places};
-use crate::process::{Steal, keep_cpus_awake, load_average};
-use crate::report::Report;
-use crate::target::{Durability, Target};
+use crate::peer::{Kind, Places};
+use crate::target::Durability;
 
-#[derive(Clone, Debug, clap::Args)]
-pub struct Common {
+/// Measures Ottla, alone or beside Apache Kafka.
+#[derive(Clone, Debug, clap::Parser)]
+#[command(name = "ottla-bench", version)]
+pub struct Options {
+    /// Parts or groups to run, in this order; without any, the command lists them
+    pub(crate) parts: Vec<String>,
+    /// Factor for bytes and durations; below 0.1 it also reduces partitions and members
+    #[arg(long, default_value_t = 1.0, value_parser = factor)]
+    pub(crate) scale: f64,
+    /// Runs on each broker [default: 3, or 1 for a part that is long or has rounds of its own]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) pairs: Option<u32>,
+    /// Warm-up of a JVM for each part; it is three times as long after the JVM has started
+    #[arg(long, default_value = "20s", value_parser = humantime::parse_duration)]
+    pub(crate) warm_up: Duration,
+    /// Duration of the part floor-sustained, such as 4h
+    #[arg(long, default_value = "20s", value_parser = humantime::parse_duration)]
+    pub(crate) sustain: Duration,
+    /// Durability of both brokers in the group `equal`
+    #[arg(long, default_value = "memory")]
+    pub(crate) durability: Durability,
+    /// Factor for the throughput and the operations of the modelled volume; it divides the latency
+    #[arg(long, default_value_t = 1.0, value_parser = factor)]
+    pub(crate) volume_speed: f64,
     /// Measure only this broker
     #[arg(long)]
-    pub only: Option<Kind>,
+    pub(crate) only: Option<Kind>,
+    /// Compare with another Ottla binary instead of Apache Kafka
+    #[arg(long, value_name = "PATH", conflicts_with_all = ["only", "bootstrap"])]
+    pub(crate) against: Option<PathBuf>,
+    /// Measure a running Kafka-compatible broker, without TLS or authentication
+    #[arg(long, value_name = "HOST:PORT", conflicts_with = "only")]
+    pub(crate) bootstrap: Option<String>,
+    /// That broker's process ID, to measure CPU time; comma-separated for a cluster
+    #[arg(long, requires = "bootstrap", value_delimiter = ',')]
+    pub(crate) pid: Vec<u32>,
     /// The binary to measure [default: the one beside this program]
     #[arg(long, env = "OTTLA_BIN", value_name = "PATH")]
-    pub ottla: Option<PathBuf>,
-    /// Where the brokers keep their data while they are measured [default: the target folder]
+    ottla: Option<PathBuf>,
+    /// A further setting of Ottla's brokers; may be given several times
+    #[arg(long, value_name = "KEY=VALUE")]
+    pub(crate) set: Vec<String>,
+    /// The folder for the brokers' data, the results and their page [default: in the target folder]
     #[arg(long)]
-    pub data: Option<PathBuf>,
-    /// Also print the figures as JSON
-    #[arg(long)]
-    pub json: bool,
+    data: Option<PathBuf>,
     /// Keep idle CPUs from halting, for latencies in a virtual machine; needs root
     #[arg(long)]
-    pub awake: bool,
+    pub(crate) awake: bool,
+    /// Save the results in the manual and the README; without parts, only write those pages again
+    #[arg(long, conflicts_with_all = ["only", "against", "bootstrap", "set", "volume_speed"])]
+    pub(crate) publish: bool,
 }
 
-impl Common {
-    pub fn places(&self) -> Result<Places> {
+fn factor(text: &str) -> Result<f64> {
+    let factor = text.parse()?;
+    ensure!((0.001..=100.0).contains(&factor), "it is from 0.001 to 100");
+    Ok(factor)
+}
+
+impl Options {
+    pub(crate) fn places(&self) -> Result<Places> {
         let own = std::env::current_exe()?;
         let beside = own.parent().context("this program has a folder")?;
-        let or_beside =
-            |given: &Option<PathBuf>, name| given.clone().unwrap_or_else(|| beside.join(name));
-        let data = or_beside(&self.data, "bench-data");
+        let or_beside = |given: &Option<PathBuf>, name| {
+            std::path::absolute(given.clone().unwrap_or_else(|| beside.join(name)))
+        };
+        let data = or_beside(&self.data, "bench-data")?;
         std::fs::create_dir_all(&data)
             .with_context(|| format!("cannot make {}", data.display()))?;
         Ok(Places {
-            ottla: or_beside(&self.ottla, "ottla"),
+            ottla: or_beside(&self.ottla, "ottla")?,
             kafka_server: in_clone("scripts/kafka-server"),
             data,
-            sync_delay: std::time::Duration::ZERO,
+            ottla_settings: self.set.clone(),
         })
-    }
-
-    /// Runs the brokers alternately and prints the figures. After a failed run, no further pair
-    /// starts.
-    pub fn run_alternately(
-        &self,
-        pairs: u32,
-        run: impl Fn(Kind, &Places, &mut Report) -> Result<()>,
-    ) -> Result<()> {
-        let mut failures = Vec::new();
-        self.print(|places| {
-            let mut report = Report::default();
-            for pair in 1..=pairs {
-                for kind in self.kinds() {
-                    eprintln!("-- pair {pair}/{pairs}: {}", kind.name());
-                    if let Err(error) = run(kind, places, &mut report) {
-                        failures.push(format!("run {pair} of {} failed: {error:#}", kind.name()));
-                    }
-                }
-                if !failures.is_empty() {
-                    break;
-                }
-            }
-            Ok(report)
-        })?;
-        anyhow::ensure!(failures.is_empty(), "{}", failures.join("\n"));
-        Ok(())
-    }
-
-    /// Like `run_alternately`, for a load on one fresh broker with these settings.
-    pub fn loading(
-        &self,
-        pairs: u32,
-        settings: &[&str],
-        durability: Durability,
-        load: impl Fn(&Target, &mut Report) -> Result<()>,
-    ) -> Result<()> {
-        self.say(durability);
-        self.run_alternately(pairs, |kind, places, report| {
-            let mut peer = Peer::start_with(kind, places, settings)?;
-            load(&Target::of(&peer, durability), report).with_context(|| peer.log_tail())?;
-            peer.stop().map(drop)
-        })
-    }
-
-    pub fn say(&self, durability: Durability) {
-        for kind in self.kinds() {
-            println!("records on {}: {}", kind.name(), durability.describe(kind));
-        }
-    }
-
-    /// Prints the figures of one run.
-    pub fn print(&self, run: impl FnOnce(&Places) -> Result<Report>) -> Result<()> {
-        let _awake = self.awake.then(keep_cpus_awake).transpose()?;
-        let (before, steal) = (load_average(), Steal::begin());
-        let report = run(&self.places()?)?;
-        println!("{}", report.table());
-        println!(
-            "load average: {before:.1} before, {:.1} after; the host took {:.1} % of the CPUs",
-            load_average(),
-            steal.percent()
-        );
-        if self.json {
-            println!("{}", serde_json::to_string_pretty(&report.lines())?);
-        }
-        Ok(())
-    }
-
-    pub fn kinds(&self) -> Vec<Kind> {
-        match self.only {
-            Some(kind) => vec![kind],
-            None => vec![Kind::Ottla, Kind::ApacheKafka],
-        }
     }
 }
 
 /// Resolves a path in the clone. scripts/bench runs in the clone's root, but this program may have
 /// been built in another clone.
-pub fn in_clone(path: &str) -> PathBuf {
+pub(crate) fn in_clone(path: &str) -> PathBuf {
     if Path::new("scripts/kafka-server").exists() {
         return path.into();
     }

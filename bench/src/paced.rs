@@ -16,7 +16,7 @@ use crate::{nap, replay, stored};
 
 /// The parameters of the load, which goes to partition 0.
 #[derive(Clone, Debug)]
-pub struct Load {
+pub(crate) struct Load {
     pub bootstrap: String,
     pub topic: String,
     pub record_bytes: usize,
@@ -27,14 +27,14 @@ pub struct Load {
 }
 
 /// A producer that runs until `finish` is called.
-pub struct Paced {
+pub(crate) struct Paced {
     stop: Arc<OnceLock<Instant>>,
     sender: JoinHandle<Result<()>>,
     receiver: JoinHandle<Result<Histogram<u64>>>,
 }
 
 impl Paced {
-    pub fn start(load: &Load) -> Result<Paced> {
+    pub(crate) fn start(load: &Load) -> Result<Paced> {
         let (batch, _) = replay::batch(load.batch_bytes, load.record_bytes)?;
         let interval = Duration::from_secs_f64(batch.len() as f64 / load.bytes_per_second);
         let frame = replay::frame(&load.topic, 0, load.acks, &batch)?;
@@ -75,7 +75,7 @@ impl Paced {
     }
 
     /// Stops the producer, and returns the microseconds from each batch's due time to its response.
-    pub fn finish(self) -> Result<Histogram<u64>> {
+    pub(crate) fn finish(self) -> Result<Histogram<u64>> {
         self.stop.get_or_init(Instant::now);
         let panicked = |_| anyhow!("the paced producer panicked");
         self.sender.join().map_err(panicked)??;
@@ -83,7 +83,10 @@ impl Paced {
     }
 
     /// Runs the producer for the duration of `work`.
-    pub fn during<T>(load: &Load, work: impl FnOnce() -> Result<T>) -> Result<(T, Histogram<u64>)> {
+    pub(crate) fn during<T>(
+        load: &Load,
+        work: impl FnOnce() -> Result<T>,
+    ) -> Result<(T, Histogram<u64>)> {
         let paced = Paced::start(load)?;
         let result = work();
         let latency_us = paced.finish()?;
@@ -119,7 +122,7 @@ pub(crate) fn beside<T>(
     let (_, records) = replay::batch(live.batch_bytes, live.record_bytes)?;
     let batches = first.len() + alone.len() + meanwhile.len();
     stored::check(&live.bootstrap, &live.topic, batches * u64::from(records))?;
-    let mut add = |figure: &str, value| report.add(target.kind, figure, value);
+    let mut add = |figure: &str, value| report.add(figure, value);
     for (name, latency_us) in [("alone", &alone), (name, &meanwhile)] {
         for (text, quantile) in [("median", 0.5), ("99th percentile", 0.99)] {
             add(
@@ -134,6 +137,6 @@ pub(crate) fn beside<T>(
 }
 
 /// A quantile in milliseconds.
-pub fn quantile_ms(latency_us: &Histogram<u64>, quantile: f64) -> f64 {
+pub(crate) fn quantile_ms(latency_us: &Histogram<u64>, quantile: f64) -> f64 {
     latency_us.value_at_quantile(quantile) as f64 / 1000.0
 }

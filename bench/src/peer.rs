@@ -39,8 +39,8 @@ pub struct Places {
     pub kafka_server: PathBuf,
     /// The parent of the brokers' data directories. It should be on a real disk.
     pub data: PathBuf,
-    /// How much longer each sync of Ottla takes. Unless it is zero, Ottla runs under `strace`.
-    pub sync_delay: Duration,
+    /// Further settings of every Ottla broker.
+    pub ottla_settings: Vec<String>,
 }
 
 impl Places {
@@ -252,24 +252,6 @@ impl Drop for Peer {
     }
 }
 
-/// Builds the command for Ottla, under strace if syncs are delayed. With `-D` the broker remains
-/// our child, and the tracer exits with it.
-fn ottla_command(places: &Places) -> Command {
-    const SYNCS: &str = "fdatasync,fsync,syncfs";
-    if places.sync_delay.is_zero() {
-        return Command::new(&places.ottla);
-    }
-    let delay_us = places.sync_delay.as_micros();
-    let mut command = Command::new("strace");
-    command.args(["-D", "-f", "--seccomp-bpf", "-qq", "-o", "/dev/null"]);
-    // strace stops a new thread at every system call until it has made one that is traced, which
-    // a network thread never would. Each thread of glibc begins with `set_robust_list`.
-    command.arg(format!("--trace={SYNCS},set_robust_list"));
-    command.arg(format!("--inject={SYNCS}:delay_exit={delay_us}"));
-    command.arg(&places.ottla);
-    command
-}
-
 fn spawn(
     kind: Kind,
     places: &Places,
@@ -289,10 +271,10 @@ fn spawn(
                 "node.id=1\nlisteners=PLAINTEXT://127.0.0.1:{port}\n\
                  ottla.http.listeners=http://127.0.0.1:{second_port}\nlog.dirs={}\n{}\n",
                 folder.join("data").display(),
-                settings.join("\n"),
+                [settings, &places.ottla_settings].concat().join("\n"),
             );
             fs::write(&config, text)?;
-            let mut command = ottla_command(places);
+            let mut command = Command::new(&places.ottla);
             command.args(["server", "--config"]).arg(config);
             command
         }

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// User and system time of a process so far, in seconds.
-pub fn cpu_seconds(pid: u32) -> Result<f64> {
+pub(crate) fn cpu_seconds(pid: u32) -> Result<f64> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
     // The process name in parentheses may contain any character, so fields are counted from after
     // it.
@@ -28,14 +28,14 @@ pub fn cpu_seconds(pid: u32) -> Result<f64> {
 /// Measures the CPU time of processes since its creation, from the scheduler's per-thread
 /// nanoseconds. A JVM's JIT compiler threads are excluded, because a long-running broker no longer
 /// pays for them.
-pub struct Meter {
+pub(crate) struct Meter {
     pids: Vec<u32>,
     by_thread: BTreeMap<PathBuf, f64>,
     by_ticks: f64,
 }
 
 impl Meter {
-    pub fn start(pids: &[u32]) -> Result<Meter> {
+    pub(crate) fn start(pids: &[u32]) -> Result<Meter> {
         let (mut by_thread, mut by_ticks) = (BTreeMap::new(), 0.0);
         for pid in pids {
             by_ticks += cpu_seconds(*pid).with_context(|| format!("there is no process {pid}"))?;
@@ -54,12 +54,12 @@ impl Meter {
     }
 
     /// Returns the CPU-seconds since the start, or NaN if there are no processes.
-    pub fn seconds(&self) -> Result<f64> {
+    pub(crate) fn seconds(&self) -> Result<f64> {
         Ok(self.working_and_compiling()?.0)
     }
 
     /// Returns the same as `seconds`, and the CPU-seconds of the JIT compiler threads.
-    pub fn working_and_compiling(&self) -> Result<(f64, f64)> {
+    pub(crate) fn working_and_compiling(&self) -> Result<(f64, f64)> {
         if self.pids.is_empty() {
             return Ok((f64::NAN, f64::NAN));
         }
@@ -90,14 +90,14 @@ fn scheduled_seconds(thread: &Path) -> Result<f64> {
 }
 
 /// CPU time of the calling thread so far.
-pub fn thread_cpu_seconds() -> Result<f64> {
+pub(crate) fn thread_cpu_seconds() -> Result<f64> {
     // Sleep briefly, because the scheduler updates a thread's time when it leaves the core.
     std::thread::sleep(std::time::Duration::from_micros(1));
     scheduled_seconds(Path::new("/proc/thread-self"))
 }
 
 /// Describes the machine's processors, memory and kernel.
-pub fn machine() -> Result<String> {
+pub(crate) fn machine() -> Result<String> {
     let processors = fs::read_to_string("/proc/cpuinfo")?;
     let model = processors
         .lines()
@@ -114,7 +114,7 @@ pub fn machine() -> Result<String> {
 
 /// Raises the descriptor limit to its maximum. Thousands of members need a connection each, and
 /// shells often allow only 1,024.
-pub fn allow_all_descriptors() -> Result<()> {
+pub(crate) fn allow_all_descriptors() -> Result<()> {
     use rustix::process::{Resource, getrlimit, setrlimit};
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
@@ -122,17 +122,17 @@ pub fn allow_all_descriptors() -> Result<()> {
 }
 
 /// Resident memory now, in bytes.
-pub fn resident_bytes(pid: u32) -> Result<u64> {
+pub(crate) fn resident_bytes(pid: u32) -> Result<u64> {
     bytes_in(&format!("/proc/{pid}/status"), "VmRSS:")
 }
 
 /// Returns the peak resident memory of a process, in bytes.
-pub fn peak_resident_bytes(pid: u32) -> Result<u64> {
+pub(crate) fn peak_resident_bytes(pid: u32) -> Result<u64> {
     bytes_in(&format!("/proc/{pid}/status"), "VmHWM:")
 }
 
 /// Returns the value of `key` in `/proc/meminfo`, in bytes.
-pub fn machine_bytes(key: &str) -> Result<u64> {
+pub(crate) fn machine_bytes(key: &str) -> Result<u64> {
     bytes_in("/proc/meminfo", key)
 }
 
@@ -151,7 +151,7 @@ fn bytes_in(file: &str, key: &str) -> Result<u64> {
 }
 
 /// Returns the bytes read from disk on behalf of the process, including by `sendfile`.
-pub fn read_bytes(pid: u32) -> Result<u64> {
+pub(crate) fn read_bytes(pid: u32) -> Result<u64> {
     let io = fs::read_to_string(format!("/proc/{pid}/io"))?;
     let line = io
         .lines()
@@ -160,23 +160,23 @@ pub fn read_bytes(pid: u32) -> Result<u64> {
 }
 
 /// Returns the number of a process's open file descriptors.
-pub fn open_descriptors(pid: u32) -> Result<usize> {
+pub(crate) fn open_descriptors(pid: u32) -> Result<usize> {
     Ok(fs::read_dir(format!("/proc/{pid}/fd"))?.count())
 }
 
 /// Returns the number of a process's memory mappings, including those of the program and its heap.
-pub fn maps(pid: u32) -> Result<usize> {
+pub(crate) fn maps(pid: u32) -> Result<usize> {
     Ok(fs::read_to_string(format!("/proc/{pid}/maps"))?
         .lines()
         .count())
 }
 
-pub fn threads(pid: u32) -> Result<usize> {
+pub(crate) fn threads(pid: u32) -> Result<usize> {
     Ok(fs::read_dir(format!("/proc/{pid}/task"))?.count())
 }
 
 /// Returns the disk space allocated to the files below `folder`, including preallocated space.
-pub fn allocated_bytes(folder: &Path) -> Result<u64> {
+pub(crate) fn allocated_bytes(folder: &Path) -> Result<u64> {
     let mut sum = 0;
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
@@ -200,7 +200,7 @@ fn machine_ticks() -> Vec<f64> {
 }
 
 /// Returns the CPU time of all processes and of the kernel so far.
-pub fn busy_seconds() -> f64 {
+pub(crate) fn busy_seconds() -> f64 {
     let ticks = machine_ticks();
     let busy = [0, 1, 2, 5, 6]
         .into_iter()
@@ -210,16 +210,16 @@ pub fn busy_seconds() -> f64 {
 
 /// Measures CPU steal time since its creation. Above a few percent, the 99th percentile of a
 /// latency reflects the host instead of the broker.
-pub struct Steal([f64; 2]);
+pub(crate) struct Steal([f64; 2]);
 
 impl Steal {
-    pub fn begin() -> Steal {
+    pub(crate) fn begin() -> Steal {
         let ticks = machine_ticks();
         let stolen = ticks.get(7).copied().unwrap_or(f64::NAN);
         Steal([stolen, ticks.iter().sum()])
     }
 
-    pub fn percent(&self) -> f64 {
+    pub(crate) fn percent(&self) -> f64 {
         let Steal([stolen, all]) = Steal::begin();
         (stolen - self.0[0]) / (all - self.0[1]) * 100.0
     }
@@ -227,7 +227,7 @@ impl Steal {
 
 /// Keeps idle CPUs from halting while the returned file is open. A busy host takes milliseconds to
 /// wake a halted CPU.
-pub fn keep_cpus_awake() -> Result<fs::File> {
+pub(crate) fn keep_cpus_awake() -> Result<fs::File> {
     const PATH: &str = "/dev/cpu_dma_latency";
     let mut file = fs::File::options().write(true).open(PATH).context(PATH)?;
     std::io::Write::write_all(&mut file, &0i32.to_ne_bytes())?;
@@ -235,7 +235,7 @@ pub fn keep_cpus_awake() -> Result<fs::File> {
 }
 
 /// Returns the one-minute load average, which shows the background load during a measurement.
-pub fn load_average() -> f64 {
+pub(crate) fn load_average() -> f64 {
     let text = fs::read_to_string("/proc/loadavg").unwrap_or_default();
     text.split(' ')
         .next()

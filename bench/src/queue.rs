@@ -2,64 +2,37 @@
 //!
 //! Each round starts a new group at the first record, and ends after a fixed time or shortly before
 //! the last record, so that no fetch waits for an empty log.
-//! `docs/contributing/benchmarks/features.md` has the method.
 
 mod worker;
 
 use anyhow::{Context as _, Result, ensure};
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use tokio::task::JoinSet;
 
-use crate::options::Common;
-use crate::peer::{Kind, Peer, Places};
+use crate::peer::{Kind, Peer};
 use crate::process::Meter;
 use crate::replay::{self, Load};
 use crate::report::Report;
+use crate::runner::{COLD_FACTOR, Run};
 use crate::wire::owned;
 use worker::{MAX_POLL_RECORDS, Progress, Worker};
-
-#[derive(Clone, Debug, clap::Args)]
-pub struct Plan {
-    #[command(flatten)]
-    common: Common,
-    /// Numbers of workers
-    #[arg(long, value_delimiter = ',', default_value = "1,100")]
-    #[arg(value_parser = clap::value_parser!(u32).range(1..=200))]
-    workers: Vec<u32>,
-    /// Measured rounds for each number of workers
-    #[arg(long, default_value_t = 3)]
-    rounds: u32,
-    /// Longest duration of a round
-    #[arg(long, default_value = "5s", value_parser = humantime::parse_duration)]
-    round: Duration,
-    /// Least duration of the unmeasured rounds on Apache Kafka
-    #[arg(long, default_value = "45s", value_parser = humantime::parse_duration)]
-    warm_up: Duration,
-    /// Approximate number of records in the topic
-    #[arg(long, default_value_t = 10_000_000)]
-    records: u32,
-    /// The workers' `fetch.max.bytes`
-    #[arg(long, default_value_t = 50 << 20)]
-    fetch_max_bytes: i32,
-}
 
 const TOPIC: &str = "jobs";
 const RECORD_BYTES: usize = 100;
 /// The Java producer's default `batch.size`.
 const BATCH_BYTES: usize = 16_384;
 
-pub fn run(plan: &Plan) -> Result<()> {
-    let run = |kind, places: &Places, report: &mut Report| run_once(plan, kind, places, report);
-    plan.common.run_alternately(1, run)
-}
+const WORKERS: [usize; 2] = [1, 100];
+const ROUNDS: usize = 3;
 
-fn run_once(plan: &Plan, kind: Kind, places: &Places, report: &mut Report) -> Result<()> {
-    let mut peer = Peer::start(kind, places)?;
+pub(crate) fn measure(run: &mut Run<'_>) -> Result<()> {
+    let mut peer = Peer::start(run.kind, run.places)?;
+    let counts = WORKERS.map(|workers| run.count(workers) as u32);
     peer.client()?.create_topic(TOPIC, 1, &[])?;
     let (batch, batch_records) = replay::batch(BATCH_BYTES, RECORD_BYTES)?;
-    let bytes = u64::from(plan.records / batch_records) * batch.len() as u64;
+    let bytes = run.amount(1e7) / u64::from(batch_records) * batch.len() as u64;
     let filled = replay::run(&Load {
         record_bytes: RECORD_BYTES,
         acks: -1,
@@ -67,7 +40,7 @@ fn run_once(plan: &Plan, kind: Kind, places: &Places, report: &mut Report) -> Re
     })?;
     let mut groups = 0;
     let mut rounds = |report: &mut Report| {
-        plan.workers.iter().try_for_each(|workers| {
+        counts.iter().try_for_each(|workers| {
             groups += 1;
             // Each worker may have a fetch in flight when the round ends.
             let reserve = i64::from(*workers) * i64::from(batch_records + MAX_POLL_RECORDS as u32);
@@ -76,7 +49,7 @@ fn run_once(plan: &Plan, kind: Kind, places: &Places, report: &mut Report) -> Re
                 records > 0,
                 "{workers} workers need more than {reserve} records"
             );
-            let progress = Progress::new(records, plan);
+            let progress = Progress::new(records);
             round(
                 &peer,
                 &format!("queue-{groups}"),
@@ -89,11 +62,11 @@ fn run_once(plan: &Plan, kind: Kind, places: &Places, report: &mut Report) -> Re
     };
     let began = Instant::now();
     rounds(&mut Report::default())?;
-    while kind == Kind::ApacheKafka && began.elapsed() < plan.warm_up {
+    while began.elapsed() < run.warm_up * COLD_FACTOR {
         rounds(&mut Report::default())?;
     }
-    for _ in 0..plan.rounds {
-        rounds(report)?;
+    for _ in 0..ROUNDS {
+        rounds(&mut run.report)?;
     }
     peer.stop().map(drop)
 }
@@ -125,7 +98,7 @@ fn round(
     runtime.block_on(all(workers.into_iter().map(Worker::leave)))?;
     let name = if count == 1 { "worker" } else { "workers" };
     let mut add = |figure: &str, value: f64| {
-        report.add(peer.kind, &format!("{count} {name}: {figure}"), value);
+        report.add(&format!("{count} {name}: {figure}"), value);
     };
     add("acknowledged records/s", records / seconds);
     add("broker CPU per record, ns", cpu * 1e9 / records);

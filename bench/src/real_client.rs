@@ -28,7 +28,7 @@ impl ProducerContext for Counts {
 }
 
 /// Produces one message for each key. A message without a key goes to partition 0.
-pub fn produce_keys(
+pub(crate) fn produce_keys(
     bootstrap: &str,
     topic: &str,
     keys: impl Iterator<Item = Option<String>>,
@@ -72,7 +72,7 @@ pub fn produce_keys(
 }
 
 /// Calls `visit` with the key and value of every message in the topic.
-pub fn consume(
+pub(crate) fn consume(
     bootstrap: &str,
     topic: &str,
     partitions: i32,
@@ -122,11 +122,11 @@ pub(crate) fn consumer(
 }
 
 /// Consumers in one group, polled by the calling thread.
-pub struct Group(Vec<BaseConsumer>);
+pub(crate) struct Group(Vec<BaseConsumer>);
 
 impl Group {
     /// Returns once each member has one partition of the topic, which is still empty.
-    pub fn join(bootstrap: &str, group: &str, topic: &str, members: usize) -> Result<Group> {
+    pub(crate) fn join(bootstrap: &str, group: &str, topic: &str, members: usize) -> Result<Group> {
         let member = |_| {
             let consumer: BaseConsumer = ClientConfig::new()
                 .set("bootstrap.servers", bootstrap)
@@ -154,7 +154,7 @@ impl Group {
     }
 
     /// Reads `records` records, and returns how many each member got.
-    pub fn read(self, records: u64) -> Result<Vec<u64>> {
+    pub(crate) fn read(self, records: u64) -> Result<Vec<u64>> {
         let mut read = vec![0; self.0.len()];
         crate::wire::with_retries(|| {
             for (member, count) in self.0.iter().zip(&mut read) {

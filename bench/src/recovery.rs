@@ -18,7 +18,7 @@ fn load(peer: &Peer, topic: &str, partitions: i32, total_bytes: u64, batch: usiz
     }
 }
 
-pub fn first_start(
+pub(crate) fn first_start(
     kind: Kind,
     places: &Places,
     durability: Durability,
@@ -30,7 +30,6 @@ pub fn first_start(
     let written = replay::run(&load(&peer, &topic, 1, 1, 2000))?;
     let first_ack = peer.ready + started.elapsed();
     report.add(
-        kind,
         "start on an empty folder to the first acknowledged record, ms",
         first_ack.as_secs_f64() * 1000.0,
     );
@@ -38,14 +37,14 @@ pub fn first_start(
     Ok(peer)
 }
 
-pub fn killed(
+pub(crate) fn killed(
     mut peer: Peer,
     durability: Durability,
     gigabytes: f64,
     report: &mut Report,
 ) -> Result<()> {
     let target = Target::of(&peer, durability);
-    let mut add = |figure: &str, value| report.add(target.kind, figure, value);
+    let mut add = |figure: &str, value| report.add(figure, value);
     let topic = target.topic(KILLED_PARTITIONS, &[])?;
     let bytes = (gigabytes * 1e9) as u64;
     let fill = load(&peer, &topic, KILLED_PARTITIONS, bytes, 262_144);

@@ -35,6 +35,8 @@ pub struct Load {
     pub total_bytes: u64,
     /// The time after which a connection sends no more, even if bytes are left.
     pub time_max: Option<Duration>,
+    /// The limit over all connections, which then send in turn.
+    pub bytes_per_second: Option<f64>,
     /// The `acks` setting: 1, or -1 for all.
     pub acks: i16,
     /// A compressed batch contains text. Sizes and byte counts refer to the uncompressed data.
@@ -154,7 +156,13 @@ pub fn run_with(load: &Load, access: &Access) -> Result<Outcome> {
     let requests = per_connection.div_ceil(batch_bytes).max(1);
     let started = Instant::now();
     let latency_us = on_threads(0..load.connections as i32, |index| {
-        send(load, access, index % load.partitions, &batch, requests)
+        let due = |request: u64| {
+            let before = request * load.connections as u64 + index as u64;
+            let seconds = (before * batch_bytes) as f64 / load.bytes_per_second?;
+            Some(started + Duration::from_secs_f64(seconds))
+        };
+        let schedule = (0..requests).map(due);
+        send(load, access, index % load.partitions, &batch, schedule)
     })?;
     let elapsed = started.elapsed();
     let sent = latency_us.len();
@@ -179,7 +187,7 @@ fn send(
     access: &Access,
     partition: i32,
     batch: &Bytes,
-    requests: u64,
+    schedule: impl Iterator<Item = Option<Instant>>,
 ) -> Result<Histogram<u64>> {
     let frame = frame(&load.topic, partition, load.acks, batch)?;
     let mut stream = connect(&load.bootstrap, access)?;
@@ -190,7 +198,10 @@ fn send(
     let mut latency_us = histogram()?;
     let mut answer = Vec::new();
     let end = load.time_max.map(|time| Instant::now() + time);
-    for _ in 0..requests {
+    for due in schedule {
+        if let Some(due) = due {
+            std::thread::sleep(due.saturating_duration_since(Instant::now()));
+        }
         if on_the_way.len() == load.in_flight {
             receive(&mut stream, &load.topic, &mut answer)?;
             record(&mut latency_us, on_the_way.pop_front());

@@ -1,6 +1,5 @@
 //! Counts the requests that three brokers send to their bucket while records trickle into many
 //! tiered partitions, and prices them.
-//! `docs/contributing/benchmarks/features.md` has the method.
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};
@@ -9,30 +8,22 @@ use anyhow::{Context as _, Result, ensure};
 use ottla_client::blocking::Access;
 use ottla_testkit::s3::{ACCESS_KEY, BUCKET, S3, SECRET};
 
-use crate::options::Common;
 use crate::peer::{Kind, Peer};
-use crate::report::Report;
+use crate::runner::Run;
 use crate::tier::proxy::Proxy;
 use crate::wire::{owned, with_retries};
-use crate::{nap, replay, replicas};
+use crate::{cluster, nap, replay};
 
-#[derive(Clone, Debug, clap::Args)]
-pub struct Plan {
-    #[command(flatten)]
-    common: Common,
-    #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u16).range(1..))]
-    partitions: u16,
-    /// Divides the brokers' intervals and the producer's pause; 1 keeps the defaults
-    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=100))]
+struct Plan {
+    partitions: i32,
+    /// The divisor of the brokers' intervals and the producer's pause.
     speed: u32,
-    /// The number of backups that are measured
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
-    rounds: u16,
 }
 
+const ROUNDS: usize = 3;
 const TOPIC: &str = "trickle";
 const BACKUP_INTERVAL_MS: u32 = 300_000;
-/// The keys that `--speed` divides, with their defaults.
+/// The keys that [`Plan::speed`] divides, with their defaults.
 const INTERVALS_MS: [(&str, u32); 3] = [
     ("ottla.archive.interval.ms", BACKUP_INTERVAL_MS),
     ("remote.log.manager.task.interval.ms", 30_000),
@@ -51,27 +42,28 @@ const PRICES: [(&str, f64); 4] = [
     ("DELETE", 0.0),
 ];
 
-pub fn run(plan: &Plan) -> Result<()> {
-    plan.common.print(|places| {
-        let s3 = S3::begin_in(&places.data).context("scripts/s3-server installs SeaweedFS")?;
-        s3.wait_until_ready()?;
-        let proxy = Proxy::start(s3.port, Duration::ZERO)?;
-        let peers = replicas::start(Kind::Ottla, places, &settings(plan, proxy.port))?;
-        trickle(plan, &peers[0], &proxy).with_context(|| peers[0].log_tail())?;
-        let lines = proxy.request_lines().clone();
-        let backups = lines.split_inclusive(|line| is_manifest(line));
-        let mut report = Report::default();
-        for requests in backups.skip(WARM_UP_BACKUPS).take(plan.rounds.into()) {
-            let mut dollars = 0.0;
-            for (name, price) in PRICES {
-                let count = requests.iter().filter(|line| verb(line) == name).count() as f64;
-                report.add(Kind::Ottla, &format!("{name} for each backup"), count);
-                dollars += count * price / 1000.0 * BACKUPS_PER_MONTH;
-            }
-            report.add(Kind::Ottla, "dollars a month", dollars);
+pub(crate) fn measure(run: &mut Run<'_>) -> Result<()> {
+    let s3 = S3::begin_in(&run.places.data).context("scripts/s3-server installs SeaweedFS")?;
+    s3.wait_until_ready()?;
+    let proxy = Proxy::start(s3.port, Duration::ZERO)?;
+    let plan = &Plan {
+        partitions: run.count(200) as i32,
+        speed: (10.0 / run.scale).clamp(1.0, 60.0) as u32,
+    };
+    let peers = cluster::start_three(Kind::Ottla, [run.places; 3], &settings(plan, proxy.port))?;
+    trickle(plan, &peers[0], &proxy).with_context(|| peers[0].log_tail())?;
+    let lines = proxy.request_lines().clone();
+    let backups = lines.split_inclusive(|line| is_manifest(line));
+    for requests in backups.skip(WARM_UP_BACKUPS).take(ROUNDS) {
+        let mut dollars = 0.0;
+        for (name, price) in PRICES {
+            let count = requests.iter().filter(|line| verb(line) == name).count() as f64;
+            run.add(&format!("{name} for each backup"), count);
+            dollars += count * price / 1000.0 * BACKUPS_PER_MONTH;
         }
-        Ok(report)
-    })
+        run.add("dollars a month", dollars);
+    }
+    Ok(())
 }
 
 fn settings(plan: &Plan, port: u16) -> Vec<String> {
@@ -98,13 +90,13 @@ fn trickle(plan: &Plan, peer: &Peer, proxy: &Proxy) -> Result<()> {
     let mut client = peer.client()?;
     with_retries(|| {
         let names = [TOPIC.to_owned()];
-        let refused = client.create_replicated(&names, plan.partitions.into(), 3, &configs)?;
+        let refused = client.create_replicated(&names, plan.partitions, 3, &configs)?;
         ensure!(refused.is_empty(), "{refused:?}");
         Ok(())
     })?;
     with_retries(|| produce(peer))?;
     proxy.request_lines().clear();
-    let wanted = WARM_UP_BACKUPS + usize::from(plan.rounds);
+    let wanted = WARM_UP_BACKUPS + ROUNDS;
     let interval = Duration::from_millis((BACKUP_INTERVAL_MS / plan.speed).into());
     let deadline = Instant::now() + interval * 2 * wanted as u32 + Duration::from_secs(60);
     loop {

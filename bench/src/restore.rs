@@ -1,6 +1,5 @@
 //! Benchmarks `ottla backup restore --attach` from a slow S3 server: a small archive, one with ten
 //! times the tiered history, and one with ten times the backups.
-//! `docs/contributing/benchmarks/features.md` has the method.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -12,30 +11,11 @@ use ottla_testkit::s3::{ACCESS_KEY, BUCKET, S3, SECRET};
 use tempfile::TempDir;
 
 use crate::http::printed;
-use crate::options::Common;
 use crate::peer::{Kind, Peer, Places};
-use crate::report::Report;
+use crate::runner::Run;
 use crate::tier::proxy::Proxy;
 use crate::tier::{ANY_DISK, HISTORY, fill, wait_until_released};
 use crate::wire::owned;
-
-#[derive(Clone, Debug, clap::Args)]
-pub struct Plan {
-    #[command(flatten)]
-    common: Common,
-    /// The short history in MB; the long one is ten times as large
-    #[arg(long, default_value_t = 40, value_parser = clap::value_parser!(u64).range(1..=100))]
-    megabytes: u64,
-    /// The small number of backups; the large one is ten times as large
-    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(i64).range(1..=1000))]
-    backups: i64,
-    /// Time added to each request to the store
-    #[arg(long, default_value = "30ms", value_parser = humantime::parse_duration)]
-    delay: Duration,
-    /// Restores of each archive
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=6))]
-    rounds: u32,
-}
 
 const SETTINGS: &str = "settings";
 const GROUP: &str = "reader";
@@ -48,49 +28,45 @@ struct Archive {
     backups: i64,
 }
 
-struct Run<'a> {
+struct Store<'a> {
     places: &'a Places,
     s3: S3,
     proxy_port: u16,
 }
 
-pub fn run(plan: &Plan) -> Result<()> {
-    plan.common.print(|places| {
-        let s3 = S3::begin_in(&places.data).context("scripts/s3-server installs SeaweedFS")?;
-        let bytes = plan.megabytes * 1_000_000;
-        let small = Archive::write(places, bytes, plan.backups)?;
-        let long = Archive::write(places, 10 * bytes, plan.backups)?;
-        let old = Archive::write(places, bytes, 10 * plan.backups)?;
-        s3.wait_until_ready()?;
-        let run = Run {
-            places,
-            proxy_port: Proxy::start(s3.port, plan.delay)?.port,
-            s3,
-        };
-        let archives = [
-            ("10x the history", long),
-            ("1x", small),
-            ("10x the backups", old),
-        ];
-        let mut report = Report::default();
-        for round in 0..plan.rounds {
-            let mut seconds = [0.0; 3];
-            for at in if round % 2 == 0 { [0, 1, 2] } else { [2, 1, 0] } {
-                let (name, archive) = &archives[at];
-                eprintln!("-- round {}/{}: {name}", round + 1, plan.rounds);
-                seconds[at] = run.restore(archive, &format!("{round}-{at}"))?;
-            }
-            for at in [1, 0, 2] {
-                let figure = format!("{}: restore, s", archives[at].0);
-                report.add(Kind::Ottla, &figure, seconds[at]);
-            }
-            for at in [0, 2] {
-                let figure = format!("{} to 1x", archives[at].0);
-                report.add(Kind::Ottla, &figure, seconds[at] / seconds[1]);
-            }
+pub(crate) fn measure(run: &mut Run<'_>) -> Result<()> {
+    let places = run.places;
+    let s3 = S3::begin_in(&places.data).context("scripts/s3-server installs SeaweedFS")?;
+    let (bytes, backups) = (run.amount(40.0) * 1_000_000, run.amount(20.0) as i64);
+    let archives = [
+        (
+            "10x the history",
+            Archive::write(places, 10 * bytes, backups)?,
+        ),
+        ("1x", Archive::write(places, bytes, backups)?),
+        (
+            "10x the backups",
+            Archive::write(places, bytes, 10 * backups)?,
+        ),
+    ];
+    s3.wait_until_ready()?;
+    let store = Store {
+        places,
+        proxy_port: Proxy::start(s3.port, Duration::from_millis(run.count(30) as u64))?.port,
+        s3,
+    };
+    for round in 0..run.count(3) {
+        let mut seconds = [0.0; 3];
+        for at in if round % 2 == 0 { [0, 1, 2] } else { [2, 1, 0] } {
+            seconds[at] = store.restore(&archives[at].1, &format!("{round}-{at}"))?;
         }
-        Ok(report)
-    })
+        run.add("restore of the small archive, s", seconds[1]);
+        for at in [0, 2] {
+            let figure = format!("{} to 1x", archives[at].0);
+            run.add(&figure, seconds[at] / seconds[1]);
+        }
+    }
+    Ok(())
 }
 
 fn ottla(peer: &Peer, words: &[&str]) -> Result<String> {
@@ -103,8 +79,6 @@ fn ottla(peer: &Peer, words: &[&str]) -> Result<String> {
 impl Archive {
     /// Each backup follows an update of a key and a commit of a group.
     fn write(places: &Places, history_bytes: u64, backups: i64) -> Result<Archive> {
-        let megabytes = history_bytes / 1_000_000;
-        eprintln!("-- an archive of {megabytes} MB and {backups} backups");
         let folder = TempDir::with_prefix_in("archive-", &places.data)?;
         let url = std::path::absolute(folder.path())?.display().to_string();
         let settings = [
@@ -142,7 +116,7 @@ impl Archive {
     }
 }
 
-impl Run<'_> {
+impl Store<'_> {
     /// Restores a copy of the archive into a new broker, and returns the time of the command.
     fn restore(&self, archive: &Archive, prefix: &str) -> Result<f64> {
         self.upload(archive.folder.path(), prefix)?;

@@ -1,56 +1,21 @@
 //! Measures how Ottla scales with more cores and with ten times the load, using a new broker for
-//! each row. The tables are written into their page between named marker comments.
+//! each row.
 
 pub(crate) mod callgrind;
-mod cores;
-mod growth;
+pub(crate) mod cores;
+pub(crate) mod growth;
 mod line;
-mod perf;
 pub(crate) mod work;
 
-use anyhow::{Context as _, Result, anyhow, ensure};
-use std::fs;
-use std::process::Command;
+use anyhow::{Result, anyhow};
 use std::time::{Duration, Instant};
 
-use crate::options::in_clone;
-use crate::pages::{head, with_part};
 use crate::peer::{Kind, Peer, Places, free_port};
 use crate::process;
 use work::Step;
 
-/// The duration of one measurement. There are over a hundred.
+/// The duration of one measurement.
 const DURATION: Duration = Duration::from_millis(400);
-
-type Part = fn(&Places) -> Result<String>;
-
-/// Runs all measurements. The results page is rewritten only if all of them succeed.
-pub fn run(places: &Places) -> Result<()> {
-    let page = in_clone("docs/contributing/benchmarks/scale.md");
-    let mut text = fs::read_to_string(&page).with_context(|| page.display().to_string())?;
-    process::allow_all_descriptors()?;
-    // Run the parts that need tools and privileges first, so that a missing one fails early.
-    let parts: [(&str, Part); 4] = [
-        ("machine", |_| machine()),
-        ("threads", cores::threads),
-        ("cores", cores::second_core),
-        ("growth", growth::table),
-    ];
-    for (name, part) in parts {
-        eprintln!("-- {name}");
-        let measured = part(places)?;
-        println!("{measured}");
-        text = with_part(&text, name, &measured)?;
-    }
-    crate::pages::write(&page, &text)
-}
-
-fn machine() -> Result<String> {
-    let (machine, load) = (process::machine()?, process::load_average());
-    Ok(format!(
-        "Measured on {machine}; load average before the run: {load:.1}.\n"
-    ))
-}
 
 /// Starts a broker with `threads` network threads and one coordinator for all groups.
 fn start(places: &Places, threads: usize) -> Result<Peer> {
@@ -86,18 +51,7 @@ fn start_pair(first: &Places, second: &Places) -> Result<(Peer, Peer)> {
     Ok((start(first, 1, "broker", "")?, voter))
 }
 
-/// Runs a tool and returns its output if it succeeds.
-pub(crate) fn output(command: &mut Command) -> Result<String> {
-    let done = command
-        .output()
-        .with_context(|| format!("cannot run {command:?}"))?;
-    let said = String::from_utf8_lossy(&done.stderr);
-    ensure!(done.status.success(), "{command:?} failed: {said}");
-    Ok(String::from_utf8_lossy(&done.stdout).into_owned())
-}
-
 struct Timed {
-    requests: f64,
     per_second: f64,
     /// The whole broker's CPU time per request, including kernel time.
     cpu_us: f64,
@@ -120,7 +74,6 @@ fn timed(peer: &Peer, steps: &mut [Step]) -> Result<Timed> {
             .sum::<Result<usize>>()
     })? as f64;
     Ok(Timed {
-        requests,
         per_second: requests / began.elapsed().as_secs_f64(),
         cpu_us: cpu.seconds()? * 1e6 / requests,
     })

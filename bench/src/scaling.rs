@@ -10,28 +10,29 @@ use anyhow::Result;
 use ottla_client::values::epoch_ms;
 use rand::SeedableRng as _;
 use rand::seq::SliceRandom as _;
+use serde_json::json;
 
 use crate::http::printed;
 use crate::peer::{Kind, Peer, Places};
-use crate::report::Report;
+use crate::runner::Run;
+use crate::stored;
 
-const KEYS: [usize; 2] = [100_000, 1_000_000];
 const ROUNDS: usize = 3;
 const GETS: usize = 21;
 
-struct Run {
+struct Commands {
     peer: Peer,
 }
 
-pub fn run(places: &Places) -> Result<Report> {
-    let peer = Peer::start_with(Kind::Ottla, places, &["ottla.durability=memory"])?;
-    let (mut run, mut report) = (Run { peer }, Report::default());
+pub(crate) fn measure(run: &mut Run<'_>) -> Result<()> {
+    let (few_keys, report) = (run.amount(1e5) as usize, &mut run.report);
+    let mut run = Commands::start(run.places)?;
     for round in 0..ROUNDS {
-        let [few, many] = KEYS.map(|keys| run.diff_and_revert(&format!("t{round}-{keys}"), keys));
+        let [few, many] = [few_keys, 10 * few_keys]
+            .map(|keys| run.diff_and_revert(&format!("t{round}-{keys}"), keys));
         for ((what, few), many) in ["diff", "revert"].into_iter().zip(few?).zip(many?) {
-            report.add(Kind::Ottla, &format!("{what} of {} keys, s", KEYS[0]), few);
+            report.add(&format!("{what} of {few_keys} keys, s"), few);
             report.add(
-                Kind::Ottla,
                 &format!("{what} of ten times the keys, times as long"),
                 many / few,
             );
@@ -45,14 +46,45 @@ pub fn run(places: &Places) -> Result<Report> {
         run.ottla(&format!("topic create unrelated-{n} -p 1000"))?;
     }
     let beside = run.one_key(time_ms)?;
-    report.add(Kind::Ottla, "one key at a time, ms", alone * 1e3);
-    report.add(
-        Kind::Ottla,
-        "beside 5,000 partitions, times as long",
-        beside / alone,
-    );
+    report.add("one key at a time, ms", alone * 1e3);
+    report.add("beside 5,000 partitions, times as long", beside / alone);
     run.peer.stop()?;
-    Ok(report)
+    Ok(())
+}
+
+/// Compares an undo with a diff of the same period. A job has changed one field of every second key,
+/// and a good writer then another field of every tenth.
+pub(crate) fn undo(run: &mut Run<'_>) -> Result<()> {
+    let (commands, keys) = (
+        Commands::start(run.places)?,
+        run.amount(2e5).next_multiple_of(10),
+    );
+    let street = "x".repeat(120);
+    for round in 0..ROUNDS {
+        let topic = format!("t{round}");
+        let window = "-c cleanup.policy=compact -c ottla.state.window.ms=1d";
+        commands.ottla(&format!("topic create {topic} -p 4 {window}"))?;
+        let write = |step: usize, source: &str, limit: u32, spent: u32| {
+            let address = json!({"city": "Prague", "street": street});
+            let value = json!({"limit": limit, "spent": spent, "address": address});
+            let line = |key| format!("account-{key}={value}\n");
+            let lines = String::from_iter((0..keys).step_by(step).map(line));
+            commands.produce(&format!("{topic} -H source={source}"), &lines)?;
+            now_ms()
+        };
+        let (from, to) = (write(1, "shop", 500, 0)?, write(2, "job", 0, 0)?);
+        write(10, "shop", 0, 9)?;
+        let period = format!("{topic} --from {from} --to {to} -o ndjson");
+        let diff = commands.ottla(&format!("state diff {period}"))?;
+        run.add("diff, s", diff);
+        for command in ["undo", "undo --yes"] {
+            let seconds = commands.ottla(&format!("state {command} {period}"))?;
+            run.add(&format!("{command}, times as long"), seconds / diff);
+        }
+        let written = keys + keys / 2 + keys / 10;
+        stored::check(&commands.peer.bootstrap, &topic, written + keys / 2)?;
+    }
+    Ok(())
 }
 
 /// Returns a time strictly after all earlier writes and before all later ones.
@@ -63,7 +95,12 @@ fn now_ms() -> Result<i64> {
     pause().map(|()| time_ms)
 }
 
-impl Run {
+impl Commands {
+    fn start(places: &Places) -> Result<Commands> {
+        let peer = Peer::start_with(Kind::Ottla, places, &["ottla.durability=memory"])?;
+        Ok(Commands { peer })
+    }
+
     /// Runs a CLI command and returns its duration in seconds.
     fn ottla(&self, line: &str) -> Result<f64> {
         self.reading(line, Stdio::null())
@@ -83,10 +120,15 @@ impl Run {
         for key in order {
             writeln!(lines, "account-{key:08}={version:0100}")?;
         }
+        self.produce(topic, &lines)
+    }
+
+    /// Writes lines of `KEY=VALUE`. `words` are the topic and further arguments.
+    fn produce(&self, words: &str, lines: &str) -> Result<()> {
         let path = self.peer.folder().join("input");
         std::fs::write(&path, lines)?;
         let input = std::fs::File::open(path)?.into();
-        self.reading(&format!("produce {topic} -K ="), input)
+        self.reading(&format!("produce {words} -K ="), input)
             .map(drop)
     }
 

@@ -7,8 +7,8 @@ use anyhow::Result;
 use serde_json::json;
 
 use crate::http::{press, printed};
-use crate::peer::{Kind, Peer, Places};
-use crate::report::Report;
+use crate::peer::{Kind, Peer};
+use crate::runner::Run;
 
 const VERSIONS: u32 = 1_000;
 const SUBJECT: &str = "/schema-registry/subjects/orders-value";
@@ -21,9 +21,8 @@ fn version(number: u32) -> String {
     json!({"schema": schema.to_string()}).to_string()
 }
 
-pub fn run(places: &Places) -> Result<Report> {
-    let mut report = Report::default();
-    let mut peer = Peer::start(Kind::Ottla, places)?;
+pub(crate) fn measure(run: &mut Run<'_>) -> Result<()> {
+    let mut peer = Peer::start(Kind::Ottla, run.places)?;
     let url = format!("http://{}{SUBJECT}/versions", peer.http());
     for number in 0..VERSIONS {
         printed(Command::new("curl").args(["-sSf", "--json", &version(number), &url]))?;
@@ -51,14 +50,10 @@ pub fn run(places: &Places) -> Result<Report> {
         let floor = rate("/health", &[])?;
         for (name, path, options) in lookups {
             let rate = rate(path, options)?;
-            report.add(Kind::Ottla, &format!("lookups {name} a second"), rate);
-            report.add(
-                Kind::Ottla,
-                &format!("lookups {name}, times /health"),
-                rate / floor,
-            );
+            run.add(&format!("lookups {name} a second"), rate);
+            run.add(&format!("lookups {name}, times /health"), rate / floor);
         }
     }
     peer.stop()?;
-    Ok(report)
+    Ok(())
 }

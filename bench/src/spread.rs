@@ -17,14 +17,14 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 
 /// The topics `NAME-0` to `NAME-(topics - 1)`, each with `partitions` partitions.
 #[derive(Clone, Debug)]
-pub struct Topics {
+pub(crate) struct Topics {
     pub name: String,
     pub topics: i32,
     pub partitions: i32,
 }
 
 impl Topics {
-    pub fn names(&self) -> Vec<String> {
+    pub(crate) fn names(&self) -> Vec<String> {
         let name = |index| format!("{}-{index}", self.name);
         (0..self.topics).map(name).collect()
     }
@@ -32,14 +32,14 @@ impl Topics {
 
 /// The result of a pass over all partitions.
 #[derive(Debug)]
-pub struct Outcome {
+pub(crate) struct Outcome {
     pub elapsed: Duration,
     /// The number of writes that were rejected and had to be retried.
     pub refused: u64,
 }
 
 /// Writes one batch to each partition, with one request per topic and one request in flight.
-pub fn write_each(bootstrap: &str, topics: &Topics, batch: &Bytes) -> Result<Outcome> {
+pub(crate) fn write_each(bootstrap: &str, topics: &Topics, batch: &Bytes) -> Result<Outcome> {
     let whole = |topic| (topic, (0..topics.partitions).collect());
     write(bootstrap, topics.names().into_iter().map(whole), batch)
 }

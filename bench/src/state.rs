@@ -18,8 +18,8 @@ use std::time::{Duration, Instant};
 
 use crate::paced::{Load, Paced, quantile_ms};
 use crate::peer::{Kind, Peer, Places};
-use crate::process::Steal;
 use crate::report::Report;
+use crate::runner::Run;
 use crate::target::Durability;
 use crate::{real_client, wire};
 
@@ -38,39 +38,40 @@ const BEHIND_SNAPSHOT: u64 = 10_000;
 const READERS: usize = 4;
 /// The producer runs alternately alone and with the readers, so that both cases see the same
 /// machine conditions.
-const ROUNDS: usize = 9;
+const ROUNDS: f64 = 9.0;
+/// The records for each key, on average.
+const VERSIONS: u64 = 5;
 const SAMPLE_SPAN: Duration = Duration::from_secs(3);
 /// The time for the readers to start, or for the broker to notice that they have gone.
 const SETTLE: Duration = Duration::from_secs(4);
 
-struct Run {
+struct State<'a> {
     peer: Peer,
     keys: u64,
-    report: Report,
+    rounds: u64,
+    report: &'a mut Report,
 }
 
-pub fn run(places: &Places, keys: u64, versions: u64, log_only: bool) -> Result<Report> {
+pub(crate) fn measure(run: &mut Run<'_>) -> Result<()> {
+    let (places, keys) = (run.places, run.amount(1e7));
     let peer = Peer::start_with(Kind::Ottla, places, &["ottla.durability=memory"])?;
     peer.client()?.create_topic(TOPIC, PARTITIONS, &[])?;
     for (topic, class) in LIVE {
         let configs = class.of_topic(Kind::Ottla);
         peer.client()?.create_topic(topic, 1, &configs)?;
     }
-    let mut run = Run {
+    let mut run = State {
         peer,
         keys,
-        report: Report::default(),
+        rounds: run.amount(ROUNDS),
+        report: &mut run.report,
     };
-    run.write(0..keys * versions)?;
+    run.write(0..keys * VERSIONS)?;
     rustix::fs::sync();
     run.beside_the_limit()?;
     let plain = run.plain_consumer()?;
     run.whole_state("from the log", places, plain)?;
     run.one_key("from the log", 3)?;
-    if log_only {
-        run.peer.stop()?;
-        return Ok(run.report);
-    }
     run.beside_a_producer()?;
     run.timed("a snapshot is taken", |brokers| {
         take_snapshots(brokers, TOPIC)
@@ -92,7 +93,7 @@ pub fn run(places: &Places, keys: u64, versions: u64, log_only: bool) -> Result<
     run.one_key("with the index", 101)?;
     ensure!(run.timed("with the index: the digest", digest)?.0 == by_snapshot);
     run.peer.stop()?;
-    Ok(run.report)
+    Ok(())
 }
 
 fn key(n: u64) -> String {
@@ -177,9 +178,9 @@ fn read_state(
     Ok(count)
 }
 
-impl Run {
+impl State<'_> {
     fn add(&mut self, figure: &str, value: f64) {
-        self.report.add(Kind::Ottla, figure, value);
+        self.report.add(figure, value);
     }
 
     fn timed<T>(
@@ -311,8 +312,8 @@ impl Run {
             p99_ms(LIVE[0], settle)?;
             Ok([p99_ms(LIVE[0], SAMPLE_SPAN)?, p99_ms(LIVE[1], SAMPLE_SPAN)?])
         };
-        for round in 1..=ROUNDS {
-            let (steal, alone) = (Steal::begin(), both(SETTLE)?);
+        for _ in 0..self.rounds {
+            let alone = both(SETTLE)?;
             let looping = beside_a_loop(|| both(Duration::ZERO))?;
             let digesting = beside_digests(&bootstrap, || both(SETTLE / 2))?;
             for (n, (class, _)) in LIVE.into_iter().enumerate() {
@@ -321,11 +322,6 @@ impl Run {
                 add("beside digests, times as long", digesting[n] / alone[n]);
                 add("beside an empty loop, times as long", looping[n] / alone[n]);
             }
-            eprintln!(
-                "-- round {round}, ms: {alone:?} alone, {looping:?} beside the loop, \
-                 {digesting:?} beside digests; the host took {:.1} %",
-                steal.percent()
-            );
         }
         Ok(())
     }

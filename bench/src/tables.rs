@@ -1,6 +1,5 @@
 //! Benchmarks the broker's cost of keeping a topic as an Iceberg table: for records that are new to
 //! the table, and for a commit of a few changed keys.
-//! `docs/contributing/benchmarks/features.md` has the method.
 
 mod orders;
 mod snapshots;
@@ -19,37 +18,18 @@ use tempfile::TempDir;
 
 use crate::http::printed;
 use crate::nap;
-use crate::options::Common;
 use crate::peer::{Kind, Peer, Places};
 use crate::process::{Meter, peak_resident_bytes};
-use crate::report::{Report, median};
+use crate::report::median;
+use crate::runner::Run;
 use crate::wire::{self, owned};
-
-#[derive(Clone, Debug, clap::Args)]
-pub struct Plan {
-    #[command(flatten)]
-    common: Common,
-    /// Records of about 200 bytes for each measurement of throughput
-    #[arg(long, default_value_t = 3_000_000, value_parser = clap::value_parser!(u64).range(1..))]
-    records: u64,
-    /// Keys of the small table; the large one has ten times as many
-    #[arg(long, default_value_t = 300_000)]
-    #[arg(value_parser = clap::value_parser!(u64).range(CHANGED_KEYS as u64..))]
-    keys: u64,
-    /// Commits of changed keys for each table
-    #[arg(long, default_value_t = 25, value_parser = clap::value_parser!(u32).range(1..))]
-    commits: u32,
-    /// Pairs of runs on one and on two CPUs, for each kind of table
-    #[arg(long, default_value_t = 3)]
-    pairs: u32,
-}
 
 const TOPIC: &str = "orders";
 const CHANGED_KEYS: usize = 1_000;
 const SEND_RECORDS: u64 = 5_000;
 
 /// A fresh broker with one topic of one partition.
-struct Run {
+struct Table {
     peer: Peer,
     /// The broker's `ottla.table.url`.
     directory: TempDir,
@@ -65,52 +45,43 @@ struct Rates {
     per_second: f64,
 }
 
-pub fn run(plan: &Plan) -> Result<()> {
-    plan.common.print(|places| {
-        let mut report = Report::default();
-        let mut add = |figure: &str, value| report.add(Kind::Ottla, figure, value);
-        for kind in ["log", "state"] {
-            eprintln!("-- ottla.table={kind}");
-            let rates = Run::with(places, |run| run.load(kind, plan.records, None))?;
-            add(
-                &format!("{kind} table: MB per CPU second"),
-                rates.per_cpu_second,
-            );
-            let mut ratios = Vec::new();
-            for _ in 0..plan.pairs {
-                let on = |cpus| Run::with(places, |run| run.load(kind, plan.records, Some(cpus)));
-                let on_one = on("0")?.per_second;
-                ratios.push(on("0,1")?.per_second / on_one);
-            }
-            if let Some(ratio) = median(&ratios) {
-                add(&format!("{kind} table: rate, two CPUs to one"), ratio);
-            }
+pub(crate) fn measure(run: &mut Run<'_>) -> Result<()> {
+    let (places, records) = (run.places, run.amount(3e6));
+    for kind in ["log", "state"] {
+        let load = |cpus| Table::with(places, |table| table.load(kind, records, cpus));
+        let (on_one, on_two) = (load("0")?, load("0,1")?);
+        let mut add = |figure: &str, value| run.add(&format!("{kind} table: {figure}"), value);
+        add("MB per CPU second", on_two.per_cpu_second);
+        let gain = on_two.per_second / on_one.per_second;
+        add("rate, two CPUs to one", gain);
+    }
+    let (few, commits) = (
+        run.amount(3e5).max(CHANGED_KEYS as u64),
+        run.count(25) as u32,
+    );
+    let mut sizes = Vec::new();
+    for (name, keys) in [("1x", few), ("10x", 10 * few)] {
+        let figures = Table::with(places, |table| table.commits(keys, commits))?;
+        for (figure, unit, value) in figures {
+            run.add(&format!("{name} the keys: {figure}, {unit}"), value);
         }
-        let mut sizes = Vec::new();
-        for (name, keys) in [("1x", plan.keys), ("10x", 10 * plan.keys)] {
-            eprintln!("-- {keys} keys");
-            let figures = Run::with(places, |run| run.commits(keys, plan.commits))?;
-            for (figure, unit, value) in figures {
-                add(&format!("{name} the keys: {figure}, {unit}"), value);
-            }
-            sizes.push(figures);
-        }
-        for ((figure, _, small), (.., large)) in sizes[0].into_iter().zip(sizes[1]) {
-            add(&format!("{figure}, 10x to 1x"), large / small);
-        }
-        Ok(report)
-    })
+        sizes.push(figures);
+    }
+    for ((figure, _, small), (.., large)) in sizes[0].into_iter().zip(sizes[1]) {
+        run.add(&format!("{figure}, 10x to 1x"), large / small);
+    }
+    Ok(())
 }
 
-impl Run {
-    fn with<T>(places: &Places, measure: impl FnOnce(&mut Run) -> Result<T>) -> Result<T> {
-        let mut run = Run::start(places)?;
+impl Table {
+    fn with<T>(places: &Places, measure: impl FnOnce(&mut Table) -> Result<T>) -> Result<T> {
+        let mut run = Table::start(places)?;
         let figures = measure(&mut run).with_context(|| run.peer.log_tail())?;
         run.peer.stop()?;
         Ok(figures)
     }
 
-    fn start(places: &Places) -> Result<Run> {
+    fn start(places: &Places) -> Result<Table> {
         let directory = TempDir::with_prefix_in("tables-", std::path::absolute(&places.data)?)?;
         let url = format!("ottla.table.url={}", directory.path().display());
         let peer = Peer::start_with(Kind::Ottla, places, &[&url])?;
@@ -122,7 +93,7 @@ impl Run {
         let registered = printed(curl.args(["-sSf", "--noproxy", "*", "--json", &body, &url]))?;
         let schema_id = serde_json::from_str::<Value>(&registered)?["id"].as_i64();
         let cluster = wire::cluster(&peer.bootstrap)?;
-        Ok(Run {
+        Ok(Table {
             peer,
             directory,
             producer: Producer::new(cluster),
@@ -153,14 +124,12 @@ impl Run {
 
     /// Writes records with distinct keys, and then turns the table on. From then on the broker runs
     /// only on `cpus`.
-    fn load(&mut self, kind: &str, records: u64, cpus: Option<&str>) -> Result<Rates> {
+    fn load(&mut self, kind: &str, records: u64, cpus: &str) -> Result<Rates> {
         let mut size_bytes = 0;
         for first in (0..records).step_by(SEND_RECORDS as usize) {
             size_bytes += self.produce(first..records.min(first + SEND_RECORDS))?;
         }
-        if let Some(cpus) = cpus {
-            printed(Command::new("taskset").args(["-apc", cpus, &self.peer.pid().to_string()]))?;
-        }
+        printed(Command::new("taskset").args(["-apc", cpus, &self.peer.pid().to_string()]))?;
         let began = Instant::now();
         let meter = Meter::start(&[self.peer.pid()])?;
         let settings = [
@@ -182,7 +151,7 @@ impl Run {
 
     /// Changes random keys of a state table, and returns the figures with their names and units.
     fn commits(&mut self, keys: u64, count: u32) -> Result<[(&'static str, &'static str, f64); 5]> {
-        self.load("state", keys, None)?;
+        self.load("state", keys, "0,1")?;
         let (mut times_ms, mut sizes_kb) = (Vec::new(), Vec::new());
         let mut known = snapshots::files(self.directory.path())?;
         let mut meter = Meter::start(&[self.peer.pid()])?;

@@ -5,12 +5,14 @@ use anyhow::{Context as _, Result, ensure};
 use rand::{RngCore as _, SeedableRng as _, rngs::StdRng};
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::peer::{Kind, Peer};
 use crate::process::Meter;
+use crate::volume::Volume;
 use crate::wire::{Client, owned, with_retries};
-use crate::{ballast, replay, stored};
+use crate::{ballast, disk, replay, stored};
 
 /// The durability that an acknowledgement guarantees, on both sides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -40,15 +42,11 @@ impl Durability {
         owned(self.setting(kind).as_slice())
     }
 
-    pub fn describe(self, kind: Kind) -> String {
-        let promise = match self {
+    pub(crate) fn promise(self) -> &'static str {
+        match self {
             Durability::Memory => "no sync",
             Durability::Interval => "a sync within a second",
             Durability::Commit => "a sync before each answer",
-        };
-        match self.setting(kind) {
-            Some((key, value)) => format!("`{key}={value}` ({promise})"),
-            None => "its defaults (Kafka's: no sync)".to_owned(),
         }
     }
 }
@@ -63,6 +61,9 @@ pub struct Target {
     /// The directory for memory ballast and for the bare loops. Without it, both are skipped.
     pub scratch: Option<PathBuf>,
     log_dir: Option<PathBuf>,
+    /// The folders of the brokers that the benchmark has started, and their volumes if they have any.
+    folders: Vec<PathBuf>,
+    pub(crate) volumes: Vec<Arc<Volume>>,
     replicas: i16,
     topics: RefCell<Vec<String>>,
     groups: RefCell<Vec<String>>,
@@ -77,6 +78,8 @@ impl Target {
             durability,
             scratch: None,
             log_dir: None,
+            folders: Vec::new(),
+            volumes: Vec::new(),
             replicas: 1,
             topics: RefCell::default(),
             groups: RefCell::default(),
@@ -93,6 +96,7 @@ impl Target {
         Target {
             scratch: Some(first.folder().to_owned()),
             log_dir: Some(first.folder().join("data")),
+            folders: peers.iter().map(|one| one.folder().to_owned()).collect(),
             replicas: peers.len() as i16,
             ..Target::running(first.kind, &first.bootstrap, &pids, durability)
         }
@@ -173,16 +177,31 @@ impl Target {
         deleted.with_context(|| format!("these topics may be left: {topics:?}"))
     }
 
-    /// Gives the brokers a few seconds to finish deleting files and JIT compiling, which would
-    /// disturb the next run.
-    pub fn settle(&self) -> Result<()> {
-        for _ in 0..20 {
-            let percent = self.idle_percent(Duration::from_millis(200))?;
-            if percent.is_nan() || percent < 10.0 {
+    /// Waits until the brokers have finished deleting files and compiling, and until the disk has
+    /// been calm for that long. Afterwards the volumes have their limits.
+    pub(crate) fn settle(&self, calm: Duration) -> Result<()> {
+        self.volumes.iter().try_for_each(|one| one.unlimit())?;
+        let free_blocks = |folder: &PathBuf| Ok(rustix::fs::statvfs(folder)?.f_bfree);
+        let free = || self.folders.iter().map(free_blocks).sum::<Result<u64>>();
+        for _ in 0..100 {
+            let (before, percent) = (free()?, self.idle_percent(calm / 4)?);
+            if (percent.is_nan() || percent < 10.0) && free()? <= before {
                 break;
             }
         }
-        Ok(())
+        for volume in &self.volumes {
+            disk::sync(&volume.path())?;
+            volume.trim()?;
+            volume.limit()?;
+        }
+        let local = self.scratch.as_ref().filter(|_| self.volumes.is_empty());
+        local.map_or(Ok(()), |folder| disk::settle(folder, calm))
+    }
+
+    /// Makes durable what the brokers have written, if the benchmark knows their disks.
+    pub(crate) fn sync(&self) -> Result<()> {
+        let mut folders = self.folders.iter().chain(&self.scratch);
+        folders.try_for_each(|folder| disk::sync(folder))
     }
 }
 

@@ -1,6 +1,5 @@
 //! Benchmarks tiered storage against an S3 server behind a proxy that delays each request, beside a
 //! broker without tiering.
-//! `docs/contributing/benchmarks/features.md` has the method.
 
 pub(crate) mod proxy;
 
@@ -13,78 +12,73 @@ use ottla_testkit::s3::{ACCESS_KEY, BUCKET, S3, SECRET};
 
 use crate::cold::chill;
 use crate::http::printed;
-use crate::options::Common;
 use crate::paced::{self, Paced, quantile_ms};
 use crate::peer::{Kind, Peer, Places};
 use crate::report::{Report, median};
+use crate::runner::Run;
 use crate::wire::owned;
 use crate::{drain, nap, process, replay};
 use proxy::Proxy;
 
-#[derive(Clone, Debug, clap::Args)]
-pub struct Plan {
-    #[command(flatten)]
-    common: Common,
-    /// The short history in MB; the long one is ten times as large
-    #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u64).range(1..=600))]
+struct Plan {
+    /// The short history in MB. The long one is ten times as large.
     megabytes: u64,
-    /// Time added to each request to the store
-    #[arg(long, default_value = "100ms", value_parser = humantime::parse_duration)]
+    /// The time that is added to each request to the store.
     delay: Duration,
-    /// The broker's ottla.tier.object.bytes
-    #[arg(long, default_value_t = 16 << 20)]
     object_bytes: u64,
-    /// The producer's rate in MB/s
-    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
+    /// The producer's rate in MB/s.
     rate: u32,
-    /// Repetitions of each start and of each latency measurement
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
-    rounds: u32,
-    /// Least duration of a latency measurement
-    #[arg(long, default_value = "5s", value_parser = humantime::parse_duration)]
+    /// The repetitions of each start and of each latency measurement.
+    rounds: usize,
+    /// The least duration of a latency measurement.
     round: Duration,
 }
 
 pub(crate) const HISTORY: &str = "history";
 const LIVE: &str = "live";
-const BATCH_BYTES: usize = 65_536;
+pub(crate) const BATCH_BYTES: usize = 65_536;
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(600);
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(600);
 /// The default of `remote.log.reader.threads`.
 const PARALLEL_DOWNLOADS: &str = "10";
 pub(crate) const ANY_DISK: &str = "ottla.disk.warning.free.bytes=0";
 /// The settings of a tiered topic that keeps almost nothing on the local disk.
-pub(crate) const RELEASED_AT_ONCE: [(&str, &str); 3] = [
+const RELEASED_AT_ONCE: [(&str, &str); 3] = [
     ("remote.storage.enable", "true"),
     ("local.retention.ms", "1000"),
     ("file.delete.delay.ms", "0"),
 ];
 
-struct Run<'a> {
-    plan: &'a Plan,
+struct Tier<'a> {
+    plan: Plan,
     proxy: Arc<Proxy>,
-    report: Report,
+    report: &'a mut Report,
 }
 
-pub fn run(plan: &Plan) -> Result<()> {
-    plan.common.print(|places| {
-        let s3 = S3::begin_in(&places.data).context("scripts/s3-server installs SeaweedFS")?;
-        s3.wait_until_ready()?;
-        let mut run = Run {
-            plan,
-            proxy: Proxy::start(s3.port, plan.delay)?,
-            report: Report::default(),
-        };
-        let mut tiered = run.start_tiered(places)?;
-        let measured = run.measure(&mut tiered, places);
-        measured.with_context(|| tiered.log_tail())?;
-        Ok(run.report)
-    })
+pub(crate) fn measure(run: &mut Run<'_>) -> Result<()> {
+    let s3 = S3::begin_in(&run.places.data).context("scripts/s3-server installs SeaweedFS")?;
+    s3.wait_until_ready()?;
+    let plan = Plan {
+        megabytes: run.amount(200.0),
+        delay: Duration::from_millis(run.count(100) as u64),
+        object_bytes: run.count(16 << 20) as u64,
+        rate: run.count(20) as u32,
+        rounds: run.count(3),
+        round: run.span(5.0),
+    };
+    let mut tier = Tier {
+        proxy: Proxy::start(s3.port, plan.delay)?,
+        plan,
+        report: &mut run.report,
+    };
+    let mut tiered = tier.start_tiered(run.places)?;
+    let measured = tier.measure(&mut tiered, run.places);
+    measured.with_context(|| tiered.log_tail())
 }
 
-impl Run<'_> {
+impl Tier<'_> {
     fn add(&mut self, figure: &str, value: f64) {
-        self.report.add(Kind::Ottla, figure, value);
+        self.report.add(figure, value);
     }
 
     fn start_tiered(&self, places: &Places) -> Result<Peer> {
@@ -133,7 +127,6 @@ impl Run<'_> {
     /// Adds to the history and restarts the broker. Returns the medians of its start time and of
     /// its memory after a read of the oldest batch.
     fn starts(&mut self, peer: &mut Peer, name: &str, more_bytes: u64) -> Result<(f64, f64)> {
-        eprintln!("-- {name} the history");
         fill(peer, more_bytes)?;
         wait_until_released(peer)?;
         let (mut times, mut sizes) = (Vec::new(), Vec::new());
@@ -155,7 +148,6 @@ impl Run<'_> {
     }
 
     fn cold_read(&mut self, peer: &mut Peer) -> Result<()> {
-        eprintln!("-- cold read");
         // A start empties both caches.
         peer.stop()?;
         peer.start_again()?;
@@ -198,7 +190,6 @@ impl Run<'_> {
     }
 
     fn latencies(&mut self, tiered: &Peer, local: &Peer) -> Result<()> {
-        eprintln!("-- latency");
         let (_, alone) = self.p99_ms(local, || nap(self.plan.round))?;
         let from_disk = || repeat(self.plan.round, || read_from_disk(local));
         let ((bytes, elapsed), without) = self.p99_ms(local, from_disk)?;
@@ -253,10 +244,7 @@ impl Run<'_> {
 }
 
 /// Reads the history until `span` is over. Returns the bytes and the time.
-pub(crate) fn repeat(
-    span: Duration,
-    read: impl Fn() -> Result<drain::Outcome>,
-) -> Result<(u64, Duration)> {
+fn repeat(span: Duration, read: impl Fn() -> Result<drain::Outcome>) -> Result<(u64, Duration)> {
     let (began, mut bytes) = (Instant::now(), 0);
     while began.elapsed() < span {
         bytes += read()?.bytes;
@@ -274,7 +262,7 @@ pub(crate) fn fill(peer: &Peer, bytes: u64) -> Result<()> {
 }
 
 /// Returns a load that reads the history once.
-pub(crate) fn whole_history(peer: &Peer) -> Result<drain::Load> {
+fn whole_history(peer: &Peer) -> Result<drain::Load> {
     let records = peer.client()?.wait_for_ends(HISTORY, 1)?[0].unsigned_abs();
     drain::Load::whole(&peer.bootstrap, HISTORY, BATCH_BYTES, records)
 }

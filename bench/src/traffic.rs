@@ -27,7 +27,7 @@ use crate::{joined, real_client, stored};
 const FIRST: usize = usize::MAX;
 
 #[derive(Clone, Copy, Debug)]
-pub struct Load<'a> {
+pub(crate) struct Load<'a> {
     pub partitions: i32,
     pub producers: usize,
     /// The number of consumers. Each reads all records.
@@ -49,7 +49,7 @@ pub struct Load<'a> {
 }
 
 impl Load<'_> {
-    pub const PLAIN: Load<'static> = Load {
+    pub(crate) const PLAIN: Load<'static> = Load {
         partitions: 1,
         producers: 1,
         consumers: 0,
@@ -64,7 +64,7 @@ impl Load<'_> {
     };
 
     /// An open loop with one consumer.
-    pub fn paced(rate: f64, span: Duration) -> Self {
+    pub(crate) fn paced(rate: f64, span: Duration) -> Self {
         Load {
             consumers: 1,
             records: (rate * span.as_secs_f64()).ceil() as u64,
@@ -73,28 +73,28 @@ impl Load<'_> {
         }
     }
 
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.records * self.record_bytes as u64
     }
 
     /// Returns the number of first records, which open the connections.
-    pub fn first_records(&self) -> u64 {
+    pub(crate) fn first_records(&self) -> u64 {
         self.producers as u64 * self.partitions as u64
     }
 
     /// Returns the number of records that the topic has at the end.
-    pub fn all_records(&self) -> u64 {
+    pub(crate) fn all_records(&self) -> u64 {
         self.records + self.first_records()
     }
 }
 
-pub struct Usage {
+pub(crate) struct Usage {
     pub seconds: f64,
     /// The brokers' CPU time.
     pub cpu_seconds: f64,
 }
 
-pub struct Outcome {
+pub(crate) struct Outcome {
     /// The resource usage from the first record until all have arrived.
     pub used: Usage,
     pub stored: stored::Count,
@@ -200,13 +200,13 @@ impl ProducerContext for Deliveries {
 type Producer = BaseProducer<Deliveries>;
 
 /// Runs the load on a new topic.
-pub fn run(target: &Target, load: &Load<'_>) -> Result<Outcome> {
+pub(crate) fn run(target: &Target, load: &Load<'_>) -> Result<Outcome> {
     let topic = target.topic(load.partitions, &[])?;
     run_on(target, &topic, load, || Ok(()))
 }
 
 /// Runs the load on an empty topic. `meanwhile` is called once timing has started.
-pub fn run_on(
+pub(crate) fn run_on(
     target: &Target,
     topic: &str,
     load: &Load<'_>,

@@ -142,7 +142,7 @@ fn commit_for(
 }
 
 /// Commits transactions for `duration`, and then reads a log of `to_read` transactions.
-pub fn measure(
+pub(crate) fn measure(
     target: &Target,
     producers: usize,
     duration: Duration,
@@ -159,7 +159,7 @@ pub fn measure(
     let began = Instant::now();
     let (took_us, cpu) = target.cpu_of(|| commit_for(&mut producers, &topic, duration))?;
     let (count, elapsed) = (took_us.len(), began.elapsed());
-    let mut row = |name: &str, value: f64| report.add(target.kind, name, value);
+    let mut row = |name: &str, value: f64| report.add(name, value);
     row("transactions/s", count as f64 / elapsed.as_secs_f64());
     row("broker CPU, ms each", cpu * 1e3 / count as f64);
     for (name, quantile) in [("median", 0.5), ("99th percentile", 0.99)] {

@@ -9,7 +9,8 @@
 use anyhow::{Context as _, Result, ensure};
 use ottla_storage::disk::{Budget, Disk, DiskFile, RealDisk};
 use std::io::IoSlice;
-use std::path::Path;
+
+use crate::runner::Run;
 
 const SIZES_BYTES: [u64; 3] = [64 << 10, 256 << 10, 1 << 20];
 const ROUNDS: usize = 5;
@@ -93,9 +94,8 @@ fn go_through(
     Ok((nanoseconds as f64 / len_bytes as f64, sum))
 }
 
-/// Writes a file of `mebibytes` MiB into `folder`, and prints a table of the measurements.
-pub fn run(folder: &Path, mebibytes: u64) -> Result<()> {
-    let folder = tempfile::tempdir_in(folder)?;
+pub(crate) fn measure(run: &mut Run<'_>) -> Result<()> {
+    let (folder, mebibytes) = (tempfile::tempdir_in(&run.places.data)?, run.amount(512.0));
     let disk = RealDisk::open(folder.path(), &Budget::for_process())?;
     let file = disk.create("segment")?;
     let piece: Vec<u8> = (0..1u32 << 20).map(|n| (n % 251) as u8).collect();
@@ -103,9 +103,6 @@ pub fn run(folder: &Path, mebibytes: u64) -> Result<()> {
         file.write_at(at << 20, &[IoSlice::new(&piece)])?;
     }
     file.sync_data()?;
-    println!("CPU-s/GB:");
-    println!("| pass | bytes at a time | read | read, 16 bytes behind a page | mapped |");
-    println!("|---|---|---|---|---|");
     for pass in PASSES {
         for size in SIZES_BYTES {
             let mut best = [f64::MAX; WAYS.len()];
@@ -119,8 +116,10 @@ pub fn run(folder: &Path, mebibytes: u64) -> Result<()> {
                 ensure!(sums.iter().all(|sum| *sum == sums[0]), "all see the same");
             }
             let [read, behind, mapped] = best;
-            let size = size >> 10;
-            println!("| {pass:?} | {size} KiB | {read:.3} | {behind:.3} | {mapped:.3} |");
+            let row = format!("{pass:?}, {} KiB", size >> 10);
+            run.add(&format!("{row}: read, CPU-s/GB"), read);
+            run.add(&format!("{row}: misaligned, times that"), behind / read);
+            run.add(&format!("{row}: mapped, times that"), mapped / read);
         }
     }
     Ok(())

@@ -6,7 +6,7 @@ use ottla_bench::instructions::{self, COLUMNS, REPLICATED};
 use ottla_bench::peer::Places;
 use ottla_testkit::needs::not_checked;
 use ottla_testkit::require;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::{env, fs};
 
 /// A count may differ by this fraction, or by one if that is more.
@@ -19,13 +19,7 @@ const REPLICATED_FACTOR_MAX: f64 = 3.0;
 const UPDATE: &str = "UPDATE=1 scripts/test -- -p ottla-bench instructions::";
 
 fn places() -> Places {
-    let beside = || Path::new(env!("CARGO_BIN_EXE_ottla-bench")).with_file_name("ottla");
-    Places {
-        ottla: env::var_os("OTTLA_BIN").map_or_else(beside, PathBuf::from),
-        kafka_server: PathBuf::new(),
-        data: env!("CARGO_TARGET_TMPDIR").into(),
-        sync_delay: Default::default(),
-    }
+    crate::places(Path::new(env!("CARGO_TARGET_TMPDIR")))
 }
 
 fn differences(recorded: &str, counted: &[(&str, [f64; 3])]) -> Vec<String> {

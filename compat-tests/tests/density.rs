@@ -3,7 +3,7 @@
 //! after a write to each partition, and after a restart.
 //!
 //! `cargo test -p ottla-compat-tests --test it density:: -- --nocapture` prints the measurements.
-//! Times are printed but not asserted; `scripts/bench scenarios S7` measures the idle CPU time.
+//! Times are printed but not asserted; `scripts/bench dense` measures the idle CPU time.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::rust_client::{self as client, Producer};

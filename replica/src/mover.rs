@@ -446,8 +446,10 @@ fn bytes_of(data: &[RecordData]) -> io::Result<Vec<u8>> {
         match part {
             RecordData::Bytes(part) => bytes.extend_from_slice(part),
             RecordData::File(range) => {
-                range.load(Class::Move);
                 bytes.extend_from_slice(&range.read()?);
+                // The next step looks at its batches under the partition's lock, so load them now.
+                let end = range.range().end;
+                scheduler::load_ahead(Class::Move, &*range.file, end..end + u64::from(STEP_BYTES));
             }
         }
     }

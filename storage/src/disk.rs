@@ -36,7 +36,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_protocol::frame::Body;
 
-use crate::scheduler::{self, Class, Scheduler, WITHOUT_DEVICE};
+use crate::scheduler::{Scheduler, WITHOUT_DEVICE};
 
 mod absent;
 mod budget;
@@ -86,7 +86,7 @@ pub(crate) fn clone_error(error: &io::Error) -> io::Error {
 }
 
 /// Below this size, copying is cheaper than mapping; see `docs/contributing/adr/0003` and
-/// `ottla-bench views`.
+/// `scripts/bench views`.
 pub const VIEW_BYTES_MIN: u64 = 64 << 10;
 
 /// A length that exceeds that of any file Ottla writes.
@@ -245,7 +245,7 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Reads a range into the cache and waits for that. This is a hint.
     fn load(&self, _range: Range<u64>) {}
     /// Stops the kernel's read-ahead for this file, which would run on whichever thread reads next
-    /// and without a permit. The readers then use [`scheduler::load_ahead`].
+    /// and without a permit. The readers then use [`crate::scheduler::load_ahead`].
     fn stop_read_ahead(&self) {}
     /// Whether the file has no name, and nobody in any process has it open except through this
     /// handle. Only for a handle returned by [`DiskFile::pin`].
@@ -301,11 +301,6 @@ impl FileRange {
     /// Returns a copy of the range's bytes. Fails with `UnexpectedEof` if the file was truncated.
     pub fn read(&self) -> io::Result<Bytes> {
         read_exact_at(&*self.file, self.range())
-    }
-
-    /// Reads the range into the cache when `class` has its turn, unless it is there already.
-    pub fn load(&self, class: Class) {
-        scheduler::load_ahead(class, &*self.file, self.range());
     }
 }
 

@@ -14,7 +14,8 @@ use ottla_protocol::messages::{
 };
 use std::time::Duration;
 
-use super::{Cluster, add, seconds};
+use super::seconds;
+use crate::cluster::Cluster;
 use crate::paced::{Load, Paced, quantile_ms};
 use crate::report::Report;
 use crate::wire::{owned, text};
@@ -122,7 +123,7 @@ fn measure_one(
         ("producer's p99 during, ms", during),
         ("producer's p99 during / before", during / usual),
     ] {
-        add(report, &format!("{topic}: {figure}"), value);
+        report.add(&format!("{topic}: {figure}"), value);
     }
     Ok(first.len() + alone.len() + meanwhile.len())
 }

@@ -8,7 +8,6 @@ use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::add;
 use crate::report::Report;
 
 const BROKERS: i32 = 100;
@@ -37,7 +36,7 @@ pub(super) fn measure(partition_count: usize, report: &mut Report) -> Result<()>
         ("partitions changed", plan.moves.len() as f64),
         ("fewest replicas on a broker / mean", fewest as f64 / mean),
     ] {
-        add(report, &format!("plan: {figure}"), value);
+        report.add(&format!("plan: {figure}"), value);
     }
     Ok(())
 }

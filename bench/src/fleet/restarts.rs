@@ -4,7 +4,8 @@
 use anyhow::{Result, ensure};
 use ottla_protocol::messages::BrokerId;
 
-use super::{Cluster, add, partitions_of, seconds, until};
+use super::seconds;
+use crate::cluster::{Cluster, partitions_of, until};
 use crate::peer::Peer;
 use crate::report::Report;
 use crate::target::{Durability, Target};
@@ -27,7 +28,7 @@ pub(super) fn measure(cluster: &mut Cluster, count: i32, report: &mut Report) ->
     // A write that has timed out and was repeated may be stored twice.
     let records = stored::ends(cluster.bootstrap(), &topic)?;
     ensure!(records >= count as u64, "only {records} records are stored");
-    add(report, "restart: partitions", f64::from(count));
+    report.add("restart: partitions", f64::from(count));
 
     for (signal, id, stop) in STOPS {
         let is_in_sync = |nodes: &[BrokerId]| nodes.contains(&BrokerId(id));
@@ -57,13 +58,13 @@ pub(super) fn measure(cluster: &mut Cluster, count: i32, report: &mut Report) ->
             ),
             ("from the start until in every ISR", joined),
         ] {
-            add(report, &format!("{signal}: {figure}, s"), value);
+            report.add(&format!("{signal}: {figure}, s"), value);
         }
     }
 
     // The timeout is raised, so that a deletion that exceeds the default still has a figure.
     let took = seconds(|| cluster.ottla(&format!("topic delete {topic} --yes --timeout 300s")))?;
-    add(report, "topic delete, s", took);
+    report.add("topic delete, s", took);
     let mut client = cluster.client()?;
     until("the topic is gone", || {
         Ok(partitions_of(&mut client, &topic)?.is_empty())

@@ -19,12 +19,15 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use super::{Plan, TOPIC};
+use super::TOPIC;
 use crate::member::Connection;
 use crate::wire::{LIMIT, text};
 
 pub(super) const MAX_POLL_RECORDS: i32 = 500;
 const FETCH_MAX_WAIT_MS: i32 = 500;
+/// For each fetch, Kafka reads batch headers across this range. Java's default is 50 times as much.
+const FETCH_MAX_BYTES: i32 = 1 << 20;
+const ROUND_MAX: Duration = Duration::from_secs(5);
 const ACCEPT: i8 = 1;
 /// The epoch that closes a session or leaves a group.
 const FINAL_EPOCH: i32 = -1;
@@ -35,17 +38,13 @@ const JOIN_INTERVAL: Duration = Duration::from_millis(200);
 pub(super) struct Progress {
     /// The number of records that may still be acquired before the round ends.
     remaining: AtomicI64,
-    duration: Duration,
-    fetch_max_bytes: i32,
     first_records_at: OnceLock<Instant>,
 }
 
 impl Progress {
-    pub(super) fn new(records: i64, plan: &Plan) -> Progress {
+    pub(super) fn new(records: i64) -> Progress {
         Progress {
             remaining: AtomicI64::new(records),
-            duration: plan.round,
-            fetch_max_bytes: plan.fetch_max_bytes,
             first_records_at: OnceLock::new(),
         }
     }
@@ -58,7 +57,7 @@ impl Progress {
     }
 
     fn is_over(&self) -> bool {
-        self.remaining.load(Ordering::Relaxed) <= 0 || self.elapsed() > self.duration
+        self.remaining.load(Ordering::Relaxed) <= 0 || self.elapsed() > ROUND_MAX
     }
 }
 
@@ -135,21 +134,16 @@ impl Worker {
             if self.heartbeat_at <= Instant::now() {
                 self.send_heartbeat().await?;
             }
-            held = self.fetch(epoch, held, progress.fetch_max_bytes).await?;
+            held = self.fetch(epoch, held, FETCH_MAX_BYTES).await?;
             epoch += 1;
             let records = held.iter().map(|range| range.end - range.start).sum();
             if records > 0 {
                 progress.first_records_at.get_or_init(Instant::now);
                 progress.remaining.fetch_sub(records, Ordering::Relaxed);
             }
-            ensure!(
-                began.elapsed() < progress.duration + LIMIT,
-                "no records arrive"
-            );
+            ensure!(began.elapsed() < ROUND_MAX + LIMIT, "no records arrive");
         }
-        let last = self
-            .fetch(FINAL_EPOCH, held, progress.fetch_max_bytes)
-            .await?;
+        let last = self.fetch(FINAL_EPOCH, held, FETCH_MAX_BYTES).await?;
         ensure!(last.is_empty(), "closing a session has acquired {last:?}");
         Ok(self)
     }

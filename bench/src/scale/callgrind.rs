@@ -12,20 +12,13 @@ use std::process::Command;
 use tempfile::TempDir;
 
 use super::work::Step;
-use super::{output, start, start_pair};
+use super::{start, start_pair};
+use crate::http::printed;
 use crate::peer::{Peer, Places};
 
 const MARK: &str = "ottla_broker::connection::Connection::new";
 /// The leading wildcard is needed because callgrind drops one of two names with the same prefix.
 const CORE: &str = "*::connection::Connection::process";
-
-/// The part of the broker that is counted.
-#[derive(Clone, Copy)]
-pub(crate) enum Scope {
-    /// From the request bytes to the response bytes, excluding sockets, timers and other threads.
-    RequestCore,
-    Process,
-}
 
 /// The counts per request.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -44,22 +37,22 @@ pub(crate) struct Counted {
 }
 
 impl Counted {
-    pub(crate) fn start(places: &Places, threads: usize, scope: Scope) -> Result<Counted> {
-        let (folder, counting) = Counted::prepare(places, scope)?;
+    pub(crate) fn start(places: &Places, threads: usize) -> Result<Counted> {
+        let (folder, counting) = Counted::prepare(places)?;
         let peer = start(&counting, threads)?;
         Ok(Counted { peer, folder })
     }
 
     /// Starts a cluster of two, and also returns the broker that is not counted.
-    pub(crate) fn start_with_other(places: &Places, scope: Scope) -> Result<(Counted, Peer)> {
-        let (folder, counting) = Counted::prepare(places, scope)?;
+    pub(crate) fn start_with_other(places: &Places) -> Result<(Counted, Peer)> {
+        let (folder, counting) = Counted::prepare(places)?;
         let (peer, other) = start_pair(&counting, places)?;
         Ok((Counted { peer, folder }, other))
     }
 
     /// Returns the folder for the counts, and places whose broker runs under callgrind.
-    fn prepare(places: &Places, scope: Scope) -> Result<(TempDir, Places)> {
-        output(Command::new("valgrind").arg("--version")).context("run scripts/setup --all")?;
+    fn prepare(places: &Places) -> Result<(TempDir, Places)> {
+        printed(Command::new("valgrind").arg("--version")).context("run scripts/setup --all")?;
         fs::create_dir_all(&places.data)?;
         let folder = TempDir::with_prefix_in("callgrind-", &places.data)?;
         // Strip debug info: valgrind would spend seconds reading line tables, and only symbol names
@@ -68,13 +61,10 @@ impl Counted {
         strip
             .args(["--strip-debug", "-o"])
             .arg(folder.path().join("ottla"));
-        output(strip.arg(&places.ottla))?;
-        let only = match scope {
-            Scope::RequestCore => format!("'--toggle-collect={CORE}'"),
-            Scope::Process => String::new(),
-        };
+        printed(strip.arg(&places.ottla))?;
         let script = format!(
-            "#!/bin/sh\nexec valgrind -q --tool=callgrind --vgdb=no --collect-bus=yes {only} \
+            "#!/bin/sh\nexec valgrind -q --tool=callgrind --vgdb=no --collect-bus=yes \
+             '--toggle-collect={CORE}' \
              --compress-strings=no --dump-instr=yes --dump-line=no --dump-before={MARK} \
              --callgrind-out-file=\"${{0%/*}}/counts\" \"${{0%/*}}/ottla\" \"$@\"\n"
         );

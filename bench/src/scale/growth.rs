@@ -1,11 +1,11 @@
-//! Compares request cost and memory under normal load and with one dimension increased tenfold.
+//! Compares request cost under normal load and with one dimension increased tenfold.
 
 use anyhow::{Context as _, Result};
 
 use super::work::{Batch, SMALL, Step, Topic};
-use super::{head, start, timed};
+use super::{start, timed};
 use crate::peer::{Peer, Places};
-use crate::process;
+use crate::runner::Run;
 
 type Work = fn(&Peer, i32) -> Result<Step>;
 
@@ -34,26 +34,22 @@ fn record(bytes: i32) -> Batch {
     Batch(1, bytes as usize)
 }
 
-pub(super) fn table(places: &Places) -> Result<String> {
-    let mut table = head("n | request | CPU µs at n | at 10 n | factor | MB at n | at 10 n");
+pub(crate) fn measure(run: &mut Run<'_>) -> Result<()> {
     for &(what, request, normal, work) in ROWS {
-        let at = |n| measure(places, work, n).with_context(|| format!("{n} {what}, {request}"));
-        let ((cpu, memory), (more_cpu, more_memory)) = (at(normal)?, at(10 * normal)?);
-        table += &format!(
-            "| {normal} {what} | {request} | {cpu:.1} | {more_cpu:.1} | {:.1} | {memory:.0} \
-             | {more_memory:.0} |\n",
-            more_cpu / cpu
-        );
+        let at = |n| cpu_us(run.places, work, n).with_context(|| format!("{n} {what}, {request}"));
+        let (usual, tenfold) = (at(normal)?, at(10 * normal)?);
+        let row = format!("{request}, {normal} {what}");
+        run.add(&format!("{row}: CPU µs"), usual);
+        run.add(&format!("{row}: factor at ten times"), tenfold / usual);
     }
-    Ok(table)
+    Ok(())
 }
 
-/// Microseconds of CPU per request, and resident megabytes after the load.
-fn measure(places: &Places, work: Work, number: i32) -> Result<(f64, f64)> {
+/// Returns the microseconds of CPU time per request.
+fn cpu_us(places: &Places, work: Work, number: i32) -> Result<f64> {
     let peer = start(places, 2)?;
     let mut steps = [work(&peer, number)?];
     // The first step creates files and groups, and is not measured.
     steps[0]()?;
-    let cpu_us = timed(&peer, &mut steps)?.cpu_us;
-    Ok((cpu_us, process::resident_bytes(peer.pid())? as f64 / 1e6))
+    Ok(timed(&peer, &mut steps)?.cpu_us)
 }

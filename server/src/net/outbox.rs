@@ -15,7 +15,7 @@ use ottla_broker::connection::FILE_WEIGHT_BYTES;
 use ottla_broker::request::memory_budget::MemoryBudget;
 use ottla_protocol::frame::Piece;
 use ottla_storage::disk::{FileRange, RecordData};
-use ottla_storage::scheduler::Class;
+use ottla_storage::scheduler::{Class, load_ahead};
 use rustix::net::{SendAncillaryBuffer, SendFlags};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
@@ -201,7 +201,7 @@ impl Outbox {
         let read = move || {
             let read = || {
                 part.len_bytes = part.len_bytes.min(COLD_PART_BYTES);
-                part.load(Class::ColdRead);
+                load_ahead(Class::ColdRead, &*part.file, part.range());
                 let room_bytes = memory.response_bytes_max(COLD_PART_BYTES);
                 part.len_bytes = part.len_bytes.min(room_bytes);
                 part.read()

@@ -7,7 +7,7 @@
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU8, Ordering::AcqRel, Ordering::Acquire};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 
@@ -15,6 +15,11 @@ use ottla_broker::observe::panics;
 use ottla_broker::request::reply::CloseReason;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
+
+/// The future will look at its signal before it waits again, and so needs no wake-up.
+const BUSY: u8 = 0;
+const WAITING: u8 = 1;
+const RAISED: u8 = 2;
 
 thread_local! {
     static IS_RESUMING: Cell<bool> = const { Cell::new(false) };
@@ -38,7 +43,8 @@ pub(super) struct Resumable {
 
 /// Tells a connection that it has work.
 pub(super) struct Signal {
-    is_raised: AtomicBool,
+    /// [`BUSY`], [`WAITING`] or [`RAISED`].
+    phase: AtomicU8,
     task: Waker,
     runtime: Handle,
     future: Weak<Resumable>,
@@ -51,7 +57,7 @@ impl Resumable {
         Arc::new_cyclic(|future| Resumable {
             state: Mutex::new(State::Ended(CloseReason::Shutdown)),
             signal: Arc::new(Signal {
-                is_raised: AtomicBool::new(false),
+                phase: AtomicU8::new(BUSY),
                 task,
                 runtime: Handle::current(),
                 future: Weak::clone(future),
@@ -94,13 +100,16 @@ impl State {
 
 impl Signal {
     pub(super) fn wake(&self) {
-        self.is_raised.store(true, Ordering::Release);
-        self.task.wake_by_ref();
+        if self.phase.swap(RAISED, AcqRel) == WAITING {
+            self.task.wake_by_ref();
+        }
     }
 
     /// Like [`Signal::wake`], but polls the future on this thread unless its task is running.
     pub(super) fn resume(&self) {
-        self.is_raised.store(true, Ordering::Release);
+        if self.phase.swap(RAISED, AcqRel) != WAITING {
+            return;
+        }
         let future = self.future.upgrade();
         let state = future.as_ref().and_then(|one| one.state.try_lock());
         let polled = state.and_then(|mut state| {
@@ -117,10 +126,27 @@ impl Signal {
 
     /// Completes once the signal has been raised. Cancel safe.
     pub(super) fn raised(&self) -> impl Future<Output = ()> {
-        poll_fn(|_| match self.is_raised.swap(false, Ordering::AcqRel) {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
-        })
+        Raised(&self.phase)
+    }
+}
+
+struct Raised<'a>(&'a AtomicU8);
+
+impl Future for Raised<'_> {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<()> {
+        if self.0.compare_exchange(BUSY, WAITING, AcqRel, Acquire) != Err(RAISED) {
+            return Poll::Pending;
+        }
+        self.0.swap(BUSY, AcqRel);
+        Poll::Ready(())
+    }
+}
+
+impl Drop for Raised<'_> {
+    fn drop(&mut self) {
+        let _ = self.0.compare_exchange(WAITING, BUSY, AcqRel, Acquire);
     }
 }
 

@@ -21,6 +21,7 @@ use super::scan::Waits;
 use super::scrub::DamagedRange;
 use super::segment::Segment;
 use crate::disk::Disk;
+use crate::scheduler::Class;
 use crate::sync::Mutex;
 
 /// The maximum number of segments whose aborted transactions are loaded at once.
@@ -180,6 +181,7 @@ impl ColdRead {
             sparse_to: self.sparse_to,
             record_limits: self.record_limits,
             waits: Waits::ForDisk,
+            loads_as: Some(Class::ColdRead),
         };
         let places = self.segments.iter().map(|excerpt| SegmentRef {
             segment: &excerpt.segment,

@@ -30,6 +30,7 @@ use super::scrub::{DamagedRange, readable_range};
 use super::segment::{InSegment, Segment};
 use super::tail::TAIL_BYTES_MAX;
 use crate::disk::{Disk, DiskFile, FileRange, RecordData};
+use crate::scheduler::{self, Class};
 
 /// One read spans at most this many segments.
 pub(super) const SEGMENTS_MAX: usize = 4;
@@ -93,6 +94,8 @@ pub(super) struct Reader<'a> {
     pub(super) sparse_to: Offset,
     pub(super) record_limits: RecordLimits,
     pub(super) waits: Waits,
+    /// Set if the reader holds no lock, and so can wait for its turn to load the batches.
+    pub(super) loads_as: Option<Class>,
 }
 
 /// A segment with the offset where it ends.
@@ -230,6 +233,7 @@ impl Log {
             sparse_to: self.sparse_to,
             record_limits: self.config.record_limits,
             waits,
+            loads_as: None,
         }
     }
 
@@ -406,6 +410,9 @@ impl Reader<'_> {
         let Some(mut batches) = batches.in_segment(self.dir, segment)? else {
             return Ok(Piece::Enough);
         };
+        if let Some(class) = self.loads_as {
+            scheduler::load_ahead(class, &**file, batches.start..batches.end);
+        }
         self.end_before_damage(&open, &mut batches)
             .in_segment(self.dir, segment)?;
         if wanted.for_client {

@@ -262,6 +262,9 @@ fn a_probe_reads_nothing_and_a_cold_reader_loads_only_a_little_ahead() {
         let next = 2 * MIB..2 * MIB + 1;
         assert_eq!(file.is_resident(next), ottla_os::IS_PORTABLE);
     }
+    // A walk over batch headers must not need a request for each.
+    file.read_at(8 * MIB, &mut [0; 100]).unwrap();
+    ottla_testkit::wait::until(|| file.is_resident(8 * MIB..8 * MIB + (128 << 10)));
 }
 
 #[test]

@@ -140,6 +140,14 @@ pub const NAMESPACES: Need = Need {
     if_missing: "this user may not create namespaces (run as root)",
     is_met: || succeeds("unshare", &["--mount", "--net", "--pid", "--fork", "true"]),
 };
+/// What the benchmark's model of a volume needs.
+pub const LOOP_DEVICES: Need = Need {
+    if_missing: "this machine has no FUSE or no loop device, or this user may not use them",
+    is_met: || {
+        let check = "true </dev/fuse && test -w \"$(losetup --find)\" -a -w /sys/block";
+        is_installed("mkfs.ext4") && succeeds("unshare", &["--mount", "sh", "-c", check])
+    },
+};
 
 /// Returns whether Java is installed. Panics if cargo-nextest runs the calling test outside the
 /// group that limits the number of JVMs.

@@ -177,9 +177,9 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "ottla.io.threads",
         "4",
-        "Number of threads for blocking disk I/O. This many threads write checkpoints, delete \
-         files and sync small writes that the journal cannot take, and the same number read data \
-         that is not in memory. Up to 16 times as many are started on demand to sync large writes. \
+        "Number of threads for blocking disk I/O. This many threads write checkpoints and sync \
+         small writes that the journal cannot take, and the same number read data that is not in \
+         memory. Up to 16 times as many are started on demand to sync large writes. \
          The threads are divided among the log directories, with at least two for each.",
     )
     .between(1, 1024)

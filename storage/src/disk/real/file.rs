@@ -263,12 +263,12 @@ impl RealFile {
     }
 
     fn read_into(&self, file: &OpenFile, position: u64, into: &mut [u8]) -> io::Result<usize> {
-        // Without read-ahead, the kernel would read one window after the other.
-        if into.len() as u64 > READ_AHEAD_STEP_BYTES && !file.reads_ahead.load(Relaxed) {
-            let range = position..position + into.len() as u64;
-            if !ottla_os::is_cached(file.descriptor.as_fd(), range.clone()) {
-                file.start_reads(range);
-            }
+        // Without read-ahead, the kernel would read a walk over batch headers page by page.
+        let end = position + into.len() as u64;
+        if !file.reads_ahead.load(Relaxed)
+            && !ottla_os::is_cached(file.descriptor.as_fd(), position..end)
+        {
+            file.start_reads(position..end.max(position + READ_AHEAD_STEP_BYTES));
         }
         let mut filled = 0;
         while filled < into.len() {
@@ -551,8 +551,11 @@ impl DiskFile for RealFile {
         if let Ok(file) = self.opened() {
             file.stop_read_ahead();
             file.start_reads(range.clone());
-            // The device works roughly in order, so waiting for the last byte is enough.
-            let _ = self.read_into(&file, range.end.saturating_sub(1), &mut [0]);
+            // Reading a byte waits for its request.
+            let last = range.end.checked_sub(1);
+            for position in range.step_by(READ_AHEAD_STEP_BYTES as usize).chain(last) {
+                let _ = rustix::io::pread(&file.descriptor, &mut [0], position);
+            }
         }
     }
 
