@@ -1,4 +1,5 @@
-//! One or three brokers that are started for a measurement, on the local disk or on modelled volumes.
+//! One or three brokers that are started for a measurement, on the local disk or on modelled
+//! volumes.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_protocol::messages::metadata_response::MetadataResponsePartition;

@@ -1,4 +1,4 @@
-//! The table of the benchmark's parts. `parts.md` has their titles and descriptions.
+//! The table of the benchmark's parts. `parts.txt` has their titles and descriptions.
 
 mod clients;
 mod equal;
@@ -28,10 +28,10 @@ use Group::{Disks, Equal, Features, Floors, Headline, Queues};
 use Limit::{AtLeast, AtMost};
 use Needs::{Address, OneBroker, OwnBrokers};
 use Work::{Loads, Starts};
-use equal::Client::{Java, Librdkafka};
 pub(crate) use equal::{CPU, MEDIAN, MEMORY};
 
-/// The parts of a group share a section of the page, the brokers that run them and their durability.
+/// The parts of a group share a section of the page, the brokers that run them and their
+/// durability.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Group {
     Headline,
@@ -136,9 +136,9 @@ impl fmt::Display for Limit {
 
 /// Returns the title and the text of a part, of a group, or of the whole page.
 pub(crate) fn description(id: &str) -> (&'static str, &'static str) {
-    let mut sections = include_str!("parts.md").split("\n## ");
+    let mut sections = include_str!("parts.txt").split("\n## ");
     let text = sections.find_map(|text| text.strip_prefix(id)?.strip_prefix(": "));
-    let (title, what) = (text.and_then(|text| text.split_once('\n'))).expect("parts.md has it");
+    let (title, what) = (text.and_then(|text| text.split_once('\n'))).expect("parts.txt has it");
     (title, what.trim())
 }
 
@@ -200,16 +200,18 @@ const OF_VOLUME: &[(&str, Limit)] = &[
 /// Parts with the same setup are adjacent, so that they share warm brokers.
 #[rustfmt::skip]
 const PARTS: &[Part] = &[
-    part(Headline, "load-12", Loads(Address, ONE, |run, at| equal::measure(run, at, Librdkafka, 12, 1000))),
+    part(Headline, "load-12", Loads(Address, ONE, equal::librdkafka::<12>)),
     part(Headline, "peak", Loads(OneBroker, ONE, peak::measure)),
-    part(Headline, "load-1000", Loads(Address, ONE, |run, at| equal::measure(run, at, Librdkafka, 1000, 1000))),
-    part(Headline, "load-12-volume", Loads(OwnBrokers, ON_VOLUME, |run, at| equal::measure(run, at, Librdkafka, 12, 1000))),
+    part(Headline, "load-1000", Loads(Address, ONE, equal::librdkafka::<1000>)),
+    part(Headline, "load-12-volume", Loads(OwnBrokers, ON_VOLUME, equal::librdkafka::<12>)),
     part(Headline, "peak-volume", Loads(OwnBrokers, ON_VOLUME, peak::measure)),
-    part(Headline, "load-1000-volume", Loads(OwnBrokers, ON_VOLUME, |run, at| equal::measure(run, at, Librdkafka, 1000, 1000))),
-    part(Headline, "load-cluster", Loads(OwnBrokers, Setup::THREE, |run, at| equal::measure(run, at, Java, 12, 100))),
+    part(Headline, "load-1000-volume", Loads(OwnBrokers, ON_VOLUME, equal::librdkafka::<1000>)),
+    part(Headline, "load-cluster", Loads(OwnBrokers, Setup::THREE, equal::java)),
 
-    part(Disks, "volume-ext4", Starts(|run| neighbours::measure(run, ON_VOLUME))).within(OF_VOLUME),
-    part(Disks, "volume-xfs", Starts(|run| neighbours::measure(run, ONE.on(Xfs)))).within(OF_VOLUME),
+    part(Disks, "volume-ext4", Starts(|run| neighbours::measure(run, ON_VOLUME)))
+        .within(OF_VOLUME),
+    part(Disks, "volume-xfs", Starts(|run| neighbours::measure(run, ONE.on(Xfs))))
+        .within(OF_VOLUME),
     part(Disks, "volume-cluster", Starts(|run| neighbours::measure(run, Setup::THREE.on(Ext4)))),
     part(Disks, "neighbours", Starts(|run| neighbours::measure(run, ONE))),
 

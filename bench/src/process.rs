@@ -199,15 +199,6 @@ fn machine_ticks() -> Vec<f64> {
     columns.filter_map(|ticks| ticks.parse().ok()).collect()
 }
 
-/// Returns the CPU time of all processes and of the kernel so far.
-pub(crate) fn busy_seconds() -> f64 {
-    let ticks = machine_ticks();
-    let busy = [0, 1, 2, 5, 6]
-        .into_iter()
-        .filter_map(|column| ticks.get(column));
-    busy.sum::<f64>() / TICKS_PER_SECOND
-}
-
 /// Measures CPU steal time since its creation. Above a few percent, the 99th percentile of a
 /// latency reflects the host instead of the broker.
 pub(crate) struct Steal([f64; 2]);
@@ -232,15 +223,6 @@ pub(crate) fn keep_cpus_awake() -> Result<fs::File> {
     let mut file = fs::File::options().write(true).open(PATH).context(PATH)?;
     std::io::Write::write_all(&mut file, &0i32.to_ne_bytes())?;
     Ok(file)
-}
-
-/// Returns the one-minute load average, which shows the background load during a measurement.
-pub(crate) fn load_average() -> f64 {
-    let text = fs::read_to_string("/proc/loadavg").unwrap_or_default();
-    text.split(' ')
-        .next()
-        .and_then(|load| load.parse().ok())
-        .unwrap_or(f64::NAN)
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! The file of results: all samples of each part's last measurement. Limits and descriptions are not
-//! stored; they come from the table of parts.
+//! The file of results: all samples of each part's last measurement. Limits and descriptions are
+//! not stored; they come from the table of parts.
 
 use anyhow::{Context as _, Result};
 use serde::{Deserialize, Serialize};

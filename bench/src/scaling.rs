@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use std::process::Stdio;
 use std::time::{Instant, SystemTime};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use ottla_client::values::epoch_ms;
 use rand::SeedableRng as _;
 use rand::seq::SliceRandom as _;
@@ -52,8 +52,8 @@ pub(crate) fn measure(run: &mut Run<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Compares an undo with a diff of the same period. A job has changed one field of every second key,
-/// and a good writer then another field of every tenth.
+/// Compares an undo with a diff of the same period. A job has changed one field of every second
+/// key, and a good writer then another field of every tenth.
 pub(crate) fn undo(run: &mut Run<'_>) -> Result<()> {
     let (commands, keys) = (
         Commands::start(run.places)?,
@@ -82,7 +82,8 @@ pub(crate) fn undo(run: &mut Run<'_>) -> Result<()> {
             run.add(&format!("{command}, times as long"), seconds / diff);
         }
         let written = keys + keys / 2 + keys / 10;
-        stored::check(&commands.peer.bootstrap, &topic, written + keys / 2)?;
+        let corrected = stored::count(&commands.peer.bootstrap, &topic)?.records - written;
+        ensure!(corrected == keys / 2, "{corrected} keys were corrected");
     }
     Ok(())
 }

@@ -267,7 +267,7 @@ impl State<'_> {
         ensure!(count == self.keys && map.len() as u64 == self.keys);
         let (began, mut dump) = (Instant::now(), Command::new(&places.ottla));
         dump.args(["-b", bootstrap, "state", "dump", TOPIC, "-o", "ndjson"]);
-        ensure!(dump.stdout(Stdio::null()).status()?.success());
+        crate::http::printed(dump.stdout(Stdio::null()))?;
         let dumped = began.elapsed().as_secs_f64();
         for (what, seconds) in [
             ("read", read),

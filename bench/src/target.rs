@@ -61,7 +61,8 @@ pub struct Target {
     /// The directory for memory ballast and for the bare loops. Without it, both are skipped.
     pub scratch: Option<PathBuf>,
     log_dir: Option<PathBuf>,
-    /// The folders of the brokers that the benchmark has started, and their volumes if they have any.
+    /// The folders of the brokers that the benchmark has started, and their volumes if they have
+    /// any.
     folders: Vec<PathBuf>,
     pub(crate) volumes: Vec<Arc<Volume>>,
     replicas: i16,

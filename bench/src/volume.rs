@@ -1,5 +1,6 @@
 //! A modelled cloud volume: a real file system on a loop device, whose requests `volume/model.c`
-//! answers at the speed of the model. It needs root, `cc`, `/dev/fuse` and the file system's `mkfs`.
+//! answers at the speed of the model. It needs root, `cc`, `/dev/fuse` and the file system's
+//! `mkfs`.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use std::fs::{self, File};

@@ -55,8 +55,8 @@ impl ConnectionSignal {
         })
     }
 
-    /// Like `new`, for an owner that can also run on the raising thread. An idle thread that holds no
-    /// lock may call `resume` instead of `wake`.
+    /// Like `new`, for an owner that can also run on the raising thread. An idle thread that holds
+    /// no lock may call `resume` instead of `wake`.
     pub fn resumable(
         wake: impl Fn() + Send + Sync + 'static,
         resume: impl Fn() + Send + Sync + 'static,

@@ -17,25 +17,25 @@ const ACTIVE_PARTITIONS_MAX: u32 = 100;
 /// A load includes one periodic checkpoint.
 const SECONDS: f64 = 60.0;
 
-#[derive(Clone, Copy)]
-pub(super) enum Client {
-    Java,
-    Librdkafka,
+pub(super) fn librdkafka<const PARTITIONS: usize>(run: &mut Run<'_>, at: &Target) -> Result<()> {
+    let (partitions, rate) = (run.count(PARTITIONS) as u32, 1000);
+    let mut clients = Librdkafka::start(at, &at.topic(partitions as i32, &[])?, rate)?;
+    measure(run, at, &mut clients, partitions, rate)
 }
 
-pub(super) fn measure(
+pub(super) fn java(run: &mut Run<'_>, at: &Target) -> Result<()> {
+    let (partitions, rate) = (12, 100);
+    let mut clients = Java::start(run.places, at, &at.topic(partitions as i32, &[])?, rate)?;
+    measure(run, at, &mut clients, partitions, rate)
+}
+
+fn measure(
     run: &mut Run<'_>,
     target: &Target,
-    client: Client,
-    partitions: usize,
+    clients: &mut dyn Clients,
+    partitions: u32,
     rate: u32,
 ) -> Result<()> {
-    let partitions = run.count(partitions) as u32;
-    let topic = target.topic(partitions as i32, &[])?;
-    let mut clients: Box<dyn Clients> = match client {
-        Client::Java => Box::new(Java::start(run.places, target, &topic, rate)?),
-        Client::Librdkafka => Box::new(Librdkafka::start(target, &topic, rate)?),
-    };
     // Once a record has arrived from every partition, the consumer is at the end of all logs.
     clients.load(partitions, partitions)?;
     let active = partitions.min(ACTIVE_PARTITIONS_MAX);

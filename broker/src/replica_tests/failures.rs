@@ -187,6 +187,8 @@ fn on_a_full_disk_only_new_records_and_topics_are_refused_until_there_is_room() 
     let test = TestBroker::with_config(&[
         ("ottla.disk.reject.free.bytes", "10000"),
         ("ottla.disk.warning.free.bytes", "50000"),
+        // This disk is too small for a second copy of its records.
+        ("ottla.journal.bytes", "0"),
     ]);
     test.create_topic("t", 1);
     test.create_topic("u", 1);

@@ -19,7 +19,7 @@ const MEDIUM: usize = 250_000;
 const LARGE: usize = 300_000;
 
 fn broker(config: &[(&str, &str)]) -> TestReplicas {
-    let test = TestReplicas::with_config(config);
+    let test = super::tests::with_stopped_clock(config);
     test.create_topic("bulk", 64);
     test.create_topic("t", 8);
     test

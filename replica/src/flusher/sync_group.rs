@@ -1,8 +1,9 @@
 //! Lets the large flushes of a saturated disk start their syncs together.
 //!
 //! The scheduler writes them back a few at a time. If each then synced at once, the file system
-//! would commit without pause, and a fifth of the disk's time would go to its journal. A flush waits
-//! for others only while so many are queued that it has already waited longer for its own turn.
+//! would commit without pause, and a fifth of the disk's time would go to its journal. A flush
+//! waits for others only while so many are queued that it has already waited longer for its own
+//! turn.
 
 use parking_lot::{Condvar, Mutex};
 
@@ -40,8 +41,8 @@ impl State {
 }
 
 impl SyncGroup {
-    /// Runs the write-back of a flush, and returns when its sync should start. The last flush always
-    /// starts its group. A flush of several budgets joins none, so that none waits for it.
+    /// Runs the write-back of a flush, and returns when its sync should start. The last flush
+    /// always starts its group. A flush of several budgets joins none, so that none waits for it.
     pub(super) fn after(&self, bytes: u64, limit_bytes: u64, write_back: impl FnOnce()) {
         if bytes > limit_bytes {
             return write_back();

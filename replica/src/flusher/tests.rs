@@ -214,7 +214,7 @@ fn cost(test: &TestReplicas, partitions: i32, record_bytes: usize) -> (u64, u64)
 
 #[test]
 fn small_flushes_share_one_sync_and_bulk_data_is_written_once() {
-    let test = TestReplicas::with_config(&[]);
+    let test = with_stopped_clock(&[]);
     test.create_topic("t", 200);
     assert_eq!(cost(&test, 200, 1_000).0, 1);
     assert_eq!(cost(&test, 2, 50_000).0, 1, "few partitions");
@@ -255,6 +255,13 @@ impl Clock for ManualClock {
     fn wall_ms(&self) -> i64 {
         RealClock.wall_ms()
     }
+}
+
+/// Returns a broker on which no commit takes time, so that a busy machine does not lower the
+/// budget.
+pub(super) fn with_stopped_clock(config: &[(&str, &str)]) -> TestReplicas {
+    let clock = ManualClock(parking_lot::Mutex::new(RealClock.now()));
+    TestReplicas::with_clock(Arc::new(clock), 1, config)
 }
 
 #[test]

@@ -118,7 +118,8 @@ impl FlushQueue {
         let backlog = &self.lines[self.line_of(dir)].backlog;
         let step_bytes = Load::operation_bytes(dir.disk.scheduler().small_bytes());
         let (mut ranges, mut written, mut bytes) = (Vec::new(), Vec::new(), 0);
-        // A log that nearly fills the piece is enough, and one that is a little larger is not split.
+        // A log that nearly fills the piece is enough, and one that is a little larger is not
+        // split.
         while bytes < piece_bytes / 2 {
             let Some(listed) = backlog.lock().pop_largest() else {
                 break;
@@ -144,8 +145,8 @@ impl FlushQueue {
         bytes
     }
 
-    /// Writes ranges of one disk back when `class` has its turn. Returns false after an error, which
-    /// the file's next sync reports.
+    /// Writes ranges of one disk back when `class` has its turn. Returns false after an error,
+    /// which the file's next sync reports.
     pub(super) fn write_ranges(&self, class: Class, ranges: Vec<WriteBack>) -> bool {
         let written = scheduler::write_back(class, ranges, Some(&|| self.clock.now()));
         if let Err(error) = &written {

@@ -1,5 +1,6 @@
-//! Tracks the bytes at the end of a log that are only in the page cache, so that they can be written
-//! back in pieces before a sync needs them. The count only paces writes: a sync writes everything.
+//! Tracks the bytes at the end of a log that are only in the page cache, so that they can be
+//! written back in pieces before a sync needs them. The count only paces writes: a sync writes
+//! everything.
 
 use std::sync::Arc;
 

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use crate::disk::{Disk, DiskFile, WHOLE_FILE_BYTES};
 
-/// While large flushes wait for their turn, up to this many folders are synced one by one. A `syncfs`
-/// would hand all the waiting bytes to the device at once, and commits would queue behind them.
+/// While large flushes wait for their turn, up to this many folders are synced one by one. A
+/// `syncfs` would hand all the waiting bytes to the device at once, and commits would queue behind
+/// them.
 const SINGLY_IF_BACKLOGGED_MAX: usize = 256;
 
 /// One point in time at which files that were written before it become durable.

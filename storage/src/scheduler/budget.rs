@@ -76,8 +76,8 @@ impl Load {
     }
 
     /// Returns the largest flush that a commit should take, if flushes of `due_bytes` wait for it.
-    /// The journal saves round trips but writes the bytes twice, so it takes the larger flushes only
-    /// while the disk has throughput to spare.
+    /// The journal saves round trips but writes the bytes twice, so it takes the larger flushes
+    /// only while the disk has throughput to spare.
     pub fn journaled_bytes(&self, due_bytes: u64) -> u64 {
         if self.in_flight_bytes + self.waiting_bytes + due_bytes > self.limit_bytes {
             JOURNALED_IF_SATURATED * self.small_bytes
@@ -156,8 +156,8 @@ impl<W> ByteBudget<W> {
         Some((waiter, self.start(class, bytes)))
     }
 
-    /// Returns the size with which a transfer can start now. Transfers that compete get at most half
-    /// of the limit, so that the device works on one while the next is submitted.
+    /// Returns the size with which a transfer can start now. Transfers that compete get at most
+    /// half of the limit, so that the device works on one while the next is submitted.
     fn room_for(&self, wanted_bytes: u64, is_only_waiter: bool) -> Option<u64> {
         let load = &self.load;
         let is_alone = is_only_waiter && load.in_flight_bytes == 0;
@@ -204,8 +204,9 @@ impl<W> ByteBudget<W> {
         }
     }
 
-    /// Returns the next limit, given that `bytes` in flight have caused this delay. It falls quickly
-    /// and rises slowly, because a commit often finds a part of those bytes already written.
+    /// Returns the next limit, given that `bytes` in flight have caused this delay. It falls
+    /// quickly and rises slowly, because a commit often finds a part of those bytes already
+    /// written.
     fn estimate(&self, bytes: u64, delay: Duration) -> Option<u64> {
         let Load {
             limit_bytes,

@@ -210,7 +210,8 @@ fn write(disk: &dyn Disk, path: &str, len_bytes: u64) -> Arc<dyn DiskFile> {
     file
 }
 
-/// Runs `work` while another class has the whole budget. Returns whether it has waited for its turn.
+/// Runs `work` while another class has the whole budget. Returns whether it has waited for its
+/// turn.
 fn waits_for_its_turn(scheduler: &Scheduler, work: impl FnOnce() + Send) -> bool {
     let running = scheduler.acquire(Class::LargeFlush, u64::MAX);
     std::thread::scope(|scope| {
