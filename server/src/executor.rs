@@ -15,8 +15,9 @@ use ottla_replica::task::{Executor, Helper, Notifier};
 
 /// The limit for each step of a shutdown: stopping the tasks, closing the stores, closing the logs.
 pub(crate) const STOP_MAX: Duration = Duration::from_secs(20);
-/// The stack size of a task's thread. No task needs a deep stack.
-const STACK_BYTES: usize = 512 * 1024;
+/// The stack size of a task's thread. It is that of a network thread, because the journal's thread
+/// also resumes requests.
+const STACK_BYTES: usize = 2 << 20;
 /// A task that returns no time for its next run is run again after this long.
 const IDLE: Duration = Duration::from_secs(3600);
 /// The niceness of a low-priority thread; 19 is the maximum.

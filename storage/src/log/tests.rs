@@ -422,7 +422,8 @@ fn dirty_bytes_span_segments_and_are_handed_out_once_or_synced() {
     assert_eq!(sizes(log.take_dirty(u64::MAX)), [one, one - one % 4096]);
     assert_eq!(log.dirty_bytes(), one % 4096, "the last page stays");
     let flush = log.begin_flush();
-    [(); 2].map(|()| append(&mut log));
+    append(&mut log);
+    append(&mut log);
     let result = flush.run();
     log.finish_flush(flush, result);
     assert_eq!(sizes(log.dirty_ranges()), [one, one]);

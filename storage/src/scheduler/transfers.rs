@@ -43,6 +43,14 @@ impl WriteBack {
         })
     }
 
+    /// Writes the range back and waits for it.
+    fn finish(&self) -> io::Result<()> {
+        if self.len_bytes() > WRITE_BACK_STEP_BYTES {
+            self.start()?;
+        }
+        self.file.finish_write_back(self.range.clone())
+    }
+
     pub fn len_bytes(&self) -> u64 {
         self.range.end - self.range.start
     }
@@ -88,16 +96,17 @@ pub fn write_back(
             if front.len_bytes() == 0 {
                 ranges.pop_front();
             }
-            if left_bytes > 0 && !ranges.is_empty() {
-                result = result.and(piece.start());
-                continue;
-            }
-            if piece.len_bytes() > WRITE_BACK_STEP_BYTES {
-                result = result.and(piece.start());
-            }
             // The device works roughly in order, so waiting for the last piece is enough.
-            result = result.and(piece.file.finish_write_back(piece.range));
-            break;
+            let is_last = left_bytes == 0 || ranges.is_empty();
+            let written = if is_last {
+                piece.finish()
+            } else {
+                piece.start()
+            };
+            result = result.and(written);
+            if is_last {
+                break;
+            }
         }
         if let (Some(now), Some(began), Ok(())) = (now, began, &result) {
             permit.wrote_in(now().saturating_duration_since(began));

@@ -118,7 +118,11 @@ impl Node {
         if order.random_bool(0.5) {
             // With the lowest limits, these batches also saturate the disk's budget.
             let drawn: u32 = order.random_range(50..400);
-            let small_bytes = if drawn % 2 == 0 { drawn } else { drawn / 16 };
+            let small_bytes = if drawn.is_multiple_of(2) {
+                drawn
+            } else {
+                drawn / 16
+            };
             for dir in context.broker.replicas.log_dirs.iter() {
                 dir.disk.scheduler().scale_to(small_bytes);
             }
