@@ -12,6 +12,10 @@ use std::time::Duration;
 pub const SMALL_BYTES: u32 = 16 << 10;
 /// The time for which a commit should at most wait behind other work.
 const QUEUE_TIME: Duration = Duration::from_millis(10);
+/// The same time for a disk that gets no commits. A longer queue keeps a fast disk busy.
+const QUEUE_TIME_WITHOUT_COMMITS: Duration = Duration::from_millis(30);
+/// A disk gets no commits if this many transfers have ended since the last one.
+const TRANSFERS_WITHOUT_COMMITS: u32 = 256;
 /// The bounds of the limit, and its first value: 1, 16 and 4 MiB.
 const LIMIT_MIN: u64 = 64;
 const LIMIT_MAX: u64 = 1024;
@@ -92,6 +96,7 @@ pub(super) struct ByteBudget<W> {
     load: Load,
     /// The time of a commit on an idle disk, once there has been one.
     latency: Option<Duration>,
+    transfers_since_commit: u32,
     queues: [VecDeque<(u64, W)>; CLASSES],
     /// The bytes that each class has been charged. The class with the fewest is next.
     served: [u64; CLASSES],
@@ -111,6 +116,7 @@ impl<W> ByteBudget<W> {
                 small_bytes,
             },
             latency: None,
+            transfers_since_commit: 0,
             queues: Default::default(),
             served: [0; CLASSES],
             turn: 0,
@@ -182,10 +188,11 @@ impl<W> ByteBudget<W> {
     /// gets no commits. It includes CPU time, so it lowers the limit only if it is far too long.
     pub(super) fn finish(&mut self, grant: Grant, took: Option<Duration>) {
         self.load.in_flight_bytes -= grant.charged_bytes;
+        self.transfers_since_commit = self.transfers_since_commit.saturating_add(1);
         let latency = self.latency.unwrap_or(QUEUE_TIME);
         if let Some(delay) = took.map(|took| took.saturating_sub(latency))
             && let Some(limit_bytes) = self.estimate(grant.load_bytes, delay)
-            && (limit_bytes > self.load.limit_bytes || delay > 3 * QUEUE_TIME)
+            && (limit_bytes > self.load.limit_bytes || delay > QUEUE_TIME_WITHOUT_COMMITS)
         {
             self.load.limit_bytes = limit_bytes;
         }
@@ -199,6 +206,7 @@ impl<W> ByteBudget<W> {
             None => took,
         };
         self.latency = Some(latency);
+        self.transfers_since_commit = 0;
         if let Some(limit_bytes) = self.estimate(ahead_bytes + bytes, took - latency) {
             self.load.limit_bytes = limit_bytes;
         }
@@ -213,7 +221,12 @@ impl<W> ByteBudget<W> {
             small_bytes,
             ..
         } = self.load;
-        let moved = u128::from(bytes) * QUEUE_TIME.as_micros() / delay.as_micros().max(1);
+        let queue_time = if self.transfers_since_commit < TRANSFERS_WITHOUT_COMMITS {
+            QUEUE_TIME
+        } else {
+            QUEUE_TIME_WITHOUT_COMMITS
+        };
+        let moved = u128::from(bytes) * queue_time.as_micros() / delay.as_micros().max(1);
         let moved = u64::try_from(moved).unwrap_or(u64::MAX);
         let next = moved.clamp(limit_bytes / 4, limit_bytes + limit_bytes / 16);
         let next = next.clamp(LIMIT_MIN * small_bytes, LIMIT_MAX * small_bytes);

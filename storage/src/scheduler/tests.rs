@@ -139,6 +139,17 @@ fn a_fast_disk_without_commits_is_used_fully() {
 }
 
 #[test]
+fn the_queue_is_longer_only_while_no_commits_come() {
+    let mut model = Model::new(400.0, 200);
+    model.add(Class::LargeFlush, 64, 1_000_000);
+    for (has_commits, limits) in [(false, 10 * MIB..=13 * MIB), (true, 3 * MIB..=5 * MIB)] {
+        model.run(1_000, has_commits);
+        let limit_bytes = model.budget.load().limit_bytes;
+        assert!(limits.contains(&limit_bytes), "{limit_bytes}");
+    }
+}
+
+#[test]
 fn a_slow_commit_on_an_idle_disk_leaves_the_limit_alone() {
     let mut model = Model::new(125.0, 1_000);
     let before = model.budget.load().limit_bytes;
