@@ -85,7 +85,9 @@ pub fn read_cached(file: BorrowedFd<'_>, position: u64, into: &mut [u8]) -> io::
 
 /// Whether a whole range is in the page cache, or true if that is unknown. It starts no read.
 pub fn is_cached(file: BorrowedFd<'_>, range: Range<u64>) -> bool {
-    let page_bytes = rustix::param::page_size() as u64;
+    // `rustix::param` reads the kernel's vDSO, which valgrind has unmapped.
+    // SAFETY: takes a number only.
+    let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) }.unsigned_abs();
     let pages = range.start / page_bytes..range.end.div_ceil(page_bytes);
     let whole = pages.start * page_bytes..pages.end * page_bytes;
     let count = pages.end.saturating_sub(pages.start);
