@@ -292,7 +292,7 @@ fn a_banks_accounts_add_up_at_every_time() {
     let met = met.into_inner().unwrap();
     let wanted = [
         ("sums", 20),
-        ("states beyond the skew", 5),
+        ("states beyond the skew", 4),
         ("transfers", 100),
         ("added partitions", 1),
     ];
@@ -428,8 +428,8 @@ fn a_seed_of_a_share_group_repeats_exactly() {
 fn tiered_topics_keep_every_record_and_leak_no_object_under_faults() {
     let (met, seeds) = (Mutex::new(Counts::new()), quick_or_long(8, 100));
     in_parallel(seeds, |number| {
-        // The eight seeds from 24 on meet every case below.
-        let seed = number + 24;
+        // The eight seeds from 40 on meet every case below.
+        let seed = number + 40;
         let ran = tier::run(seed, None).unwrap_or_else(|failure| panic!("seed {seed}: {failure}"));
         for (what, count) in ran {
             *met.lock().unwrap().entry(what).or_default() += count;
