@@ -90,17 +90,7 @@ pub(super) fn sustained(run: &mut Run<'_>) -> Result<()> {
     };
     let done = traffic::run_on(&target, &topic, &load, || Ok(()))?;
     run.add("lasted, s", done.used.seconds);
-    run.moved(
-        "written and read",
-        load.bytes(),
-        done.used.seconds,
-        done.used.cpu_seconds,
-    );
-    run.add(
-        "CPU, % of a core",
-        done.used.cpu_seconds * 100.0 / done.used.seconds,
-    );
-    run.latency("end to end", &done.end_to_end_us, &[50.0, 99.0]);
+    run.paced("written and read", load.bytes(), &done);
     run.add("resident in the end, MB", resident_megabytes(&peer)?);
     Ok(())
 }

@@ -13,6 +13,14 @@ use crate::traffic::{self, Load};
 use crate::{control, drain, real_client, replay, stored};
 
 impl Run<'_> {
+    /// Reports the cost and the latency of a load with a fixed rate, which has moved `bytes` bytes.
+    pub(super) fn paced(&mut self, row: &str, bytes: u64, done: &traffic::Outcome) {
+        let (seconds, cpu_seconds) = (done.used.seconds, done.used.cpu_seconds);
+        self.moved(row, bytes, seconds, cpu_seconds);
+        self.add("CPU, % of a core", cpu_seconds * 100.0 / seconds);
+        self.latency("end to end", &done.end_to_end_us, &[50.0, 99.0]);
+    }
+
     /// Reports the CPU cost and the rate of moving `bytes` bytes, and returns the cost.
     pub(crate) fn moved(&mut self, row: &str, bytes: u64, seconds: f64, cpu_seconds: f64) -> f64 {
         let cost = cpu_seconds * 1e9 / bytes as f64;
@@ -186,17 +194,7 @@ pub(super) fn fan_out(run: &mut Run<'_>, target: &Target) -> Result<()> {
     };
     let done = traffic::run(target, &load)?;
     let delivered = load.bytes() * load.consumers as u64;
-    run.moved(
-        "delivered",
-        delivered,
-        done.used.seconds,
-        done.used.cpu_seconds,
-    );
-    run.add(
-        "CPU, % of a core",
-        done.used.cpu_seconds * 100.0 / done.used.seconds,
-    );
-    run.latency("end to end", &done.end_to_end_us, &[50.0, 99.0]);
+    run.paced("delivered", delivered, &done);
     Ok(())
 }
 
