@@ -179,6 +179,11 @@ kinds! {
     LOG_DIR_LOW "log_dir_low" Degraded
         "A log directory is low on disk space" | "{count} log directories are low on disk space"
         "add space, delete topics, or lower retention.ms or retention.bytes";
+    LOG_DIR_SLOW "log_dir_slow" Remark
+        "The disk of a log directory is slow, and delays all writes to its partitions"
+        | "The disks of {count} log directories are slow, and delay all writes to their partitions"
+        "check the device and its limits; if only one broker is affected, stop it or move its \
+         replicas";
     SEGMENTS_DAMAGED "segments_damaged" Degraded
         "A log segment is damaged" | "Log segments are damaged in {count} places"
         "stop the broker, then remove the partition's folder if another replica is in sync, and \

@@ -387,10 +387,7 @@ impl FlushQueue {
         let scheduler = dir.disk.scheduler();
         let permit = (bytes > 0).then(|| scheduler.acquire_if_idle(class, bytes));
         if let Some(None) = permit {
-            let group = &self.lines[self.line_of(&dir)].sync_group;
-            group.after(bytes, scheduler.load().limit_bytes, || {
-                self.write_ranges(class, dirty);
-            });
+            self.write_before_sync(partition, &mut flush, class, bytes);
         }
         let result = dir.while_syncing(|| flush.run());
         drop(permit);

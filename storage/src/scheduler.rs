@@ -20,8 +20,8 @@ mod budget;
 mod tests;
 mod transfers;
 
+pub use budget::{ALWAYS_JOURNALED_BYTES, AppendRate, Class, Load, SMALL_BYTES};
 use budget::{ByteBudget, Grant};
-pub use budget::{Class, Load, SMALL_BYTES};
 pub use transfers::{WriteBack, load, load_ahead, write_back};
 pub(crate) use transfers::{free_in_steps, remove_in_steps};
 
@@ -39,6 +39,8 @@ pub struct Scheduler {
     budget: Mutex<ByteBudget<Arc<Waiter>>>,
     /// Copies of the budget's values, for paths that must not take its lock.
     in_flight_bytes: AtomicU64,
+    /// It is 0 while it is unknown.
+    bytes_per_second: AtomicU64,
     small_bytes: AtomicU32,
 }
 
@@ -47,6 +49,7 @@ impl Default for Scheduler {
         Scheduler {
             budget: Mutex::new(ByteBudget::new(SMALL_BYTES)),
             in_flight_bytes: AtomicU64::new(0),
+            bytes_per_second: AtomicU64::new(0),
             small_bytes: AtomicU32::new(SMALL_BYTES),
         }
     }
@@ -107,8 +110,10 @@ impl Scheduler {
             *waiter.grant.lock() = Some(grant);
             waiter.granted.notify_one();
         }
-        self.in_flight_bytes
-            .store(budget.load().in_flight_bytes, Relaxed);
+        let load = budget.load();
+        let bytes_per_second = load.bytes_in(Duration::from_secs(1)).unwrap_or(0);
+        self.in_flight_bytes.store(load.in_flight_bytes, Relaxed);
+        self.bytes_per_second.store(bytes_per_second, Relaxed);
     }
 
     /// Reports a commit of `bytes`, which began while `ahead_bytes` were in flight.
@@ -124,6 +129,11 @@ impl Scheduler {
 
     pub fn in_flight_bytes(&self) -> u64 {
         self.in_flight_bytes.load(Relaxed)
+    }
+
+    /// Returns an estimate of the disk's throughput, or `None` if it is unused or very fast.
+    pub fn bytes_per_second(&self) -> Option<u64> {
+        Some(self.bytes_per_second.load(Relaxed)).filter(|bytes| *bytes > 0)
     }
 
     /// Returns the most that a small flush has. It takes no permit.

@@ -186,6 +186,7 @@ fn of_log_dirs(broker: &Broker, now: Instant) -> Vec<Problem> {
             (_, DiskSpace::ReadOnly) => health::LOG_DIR_READ_ONLY,
             (_, DiskSpace::Full) => health::LOG_DIR_FULL,
             (_, DiskSpace::Low) => health::LOG_DIR_LOW,
+            _ if dir.watchdog.is_slow() => health::LOG_DIR_SLOW,
             (_, DiskSpace::Ok) => return None,
         };
         Some((kind, dir.path.to_string()))

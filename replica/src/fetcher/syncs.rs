@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_protocol::types::Offset;
+use ottla_storage::scheduler::ALWAYS_JOURNALED_BYTES;
 
 use crate::following::Key;
 use crate::log_dirs::LogDir;
@@ -19,8 +20,6 @@ use crate::purgatory::{ConnectionSignal, ProduceWait, Waiter};
 pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(200);
 /// A sync is overdue if its log directory has finished no other sync for this long.
 const SYNC_STALL: Duration = Duration::from_secs(1);
-/// An append above this size does not go through the journal.
-const SMALL_BYTES_MAX: u64 = 256 << 10;
 
 /// Records that are in a log but not on the disk.
 pub(super) struct Unsynced {
@@ -94,7 +93,7 @@ impl Syncs {
         let mut shared: Vec<usize> = Vec::new();
         for append in appends {
             let dir = append.partition.log_dir();
-            let is_small = append.bytes <= SMALL_BYTES_MAX;
+            let is_small = append.bytes <= ALWAYS_JOURNALED_BYTES;
             let fits = |at: &usize| is_small && Arc::ptr_eq(&self.groups[*at].dir, &dir);
             let known = shared.iter().copied().find(fits);
             let at = known.unwrap_or(self.groups.len());

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use ottla_storage::disk::is_out_of_descriptors;
 use ottla_storage::journal::COMMIT_BYTES_MAX;
-use ottla_storage::scheduler::{Load, SMALL_BYTES};
+use ottla_storage::scheduler::{AppendRate, Load, SMALL_BYTES};
 
 use super::round::Begun;
 use super::{DirQueue, FlushQueue, Job, Lane, Submission, submission};
@@ -76,6 +76,7 @@ pub(super) struct Due {
     interval: Duration,
     not_before: Option<Instant>,
     postponed: Option<Arc<LogDir>>,
+    appends: AppendRate,
 }
 
 /// A commit whose flushes have begun.
@@ -128,16 +129,20 @@ impl FlushQueue {
         None
     }
 
-    /// Takes the partitions for a journal commit that starts now. If `ottla.journal.interval.ms`
-    /// has not passed since the last commit, sets a timer and returns `None`.
-    fn take_due(&self, line: &DirQueue, dir: &Arc<LogDir>) -> Option<Waiting> {
+    /// Takes the partitions for a journal commit that starts now, and returns them with the largest
+    /// flush that it should take. If `ottla.journal.interval.ms` has not passed since the last
+    /// commit, sets a timer and returns `None`.
+    fn take_due(&self, line: &DirQueue, dir: &Arc<LogDir>, load: &Load) -> Option<(Waiting, u32)> {
         let (mut due, now) = (line.due.lock(), self.clock.now());
         if due.not_before.is_some_and(|at| at > now) {
             due.postponed = Some(Arc::clone(dir));
             return None;
         }
         due.not_before = (!due.interval.is_zero()).then(|| now + due.interval);
-        Some(std::mem::take(&mut due.waiting))
+        due.appends.note(dir.dirty.appended_bytes(), now, load);
+        let waiting = std::mem::take(&mut due.waiting);
+        let max_bytes = load.journaled_bytes(waiting.new_bytes, &due.appends);
+        Some((waiting, max_bytes as u32))
     }
 
     /// Queues a flush for a partition whose state requires one. `awake` is as in
@@ -165,10 +170,9 @@ impl FlushQueue {
     /// sync. Returns `None` if the commit is postponed.
     pub(super) fn begin_commit(&self, dir: Arc<LogDir>) -> Option<Commit> {
         let line = &self.lines[self.line_of(&dir)];
-        let mut rest = self.take_due(line, &dir)?;
         let scheduler = dir.disk.scheduler();
         let load = scheduler.load();
-        let max_bytes = load.journaled_bytes(std::mem::take(&mut rest.new_bytes)) as u32;
+        let (mut rest, max_bytes) = self.take_due(line, &dir, &load)?;
         // The next commit waits for this one, so it is no larger than other work may be.
         let full_bytes = load.limit_bytes.min(COMMIT_BYTES_MAX);
         let mut begun = Vec::new();

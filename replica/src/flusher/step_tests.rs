@@ -26,6 +26,10 @@ fn broker(config: &[(&str, &str)]) -> TestReplicas {
 }
 
 fn write(test: &TestReplicas, topic: &str, index: i32, bytes: usize) {
+    write_is_slowed(test, topic, index, bytes);
+}
+
+fn write_is_slowed(test: &TestReplicas, topic: &str, index: i32, bytes: usize) -> bool {
     let partition = test.partition(topic, index);
     let mut batch = ottla_protocol::BatchBuilder::new();
     batch.append(1, None, Some(&vec![7; bytes]), &[]);
@@ -39,6 +43,7 @@ fn write(test: &TestReplicas, topic: &str, index: i32, bytes: usize) {
     if let Some(dirtied) = appended.dirtied {
         test.replicas.flush.write_back(&partition, dirtied);
     }
+    appended.slow
 }
 
 fn write_bulk(test: &TestReplicas, bytes: usize) {
@@ -208,6 +213,54 @@ fn a_commit_passes_a_large_flush_and_a_deletion_that_wait_for_their_turn() {
     });
     assert_eq!(high_watermark(&test, "bulk", 0), 1);
     finish_all(&test, deletion);
+}
+
+#[test]
+fn what_is_appended_while_a_large_flush_waits_also_takes_its_turn_and_shares_the_sync() {
+    let test = broker(&[]);
+    let scheduler = test.disk.scheduler();
+    let await_waiting = |bytes: u64| {
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while scheduler.load().waiting_bytes < bytes {
+            assert!(Instant::now() < deadline, "nothing waits for its turn");
+            std::thread::yield_now();
+        }
+    };
+    let running = scheduler.acquire(Class::Compaction, u64::MAX);
+    let half_bytes = running.bytes() / 2;
+    write(&test, "bulk", 0, LARGE);
+    let large = start_all(&test);
+    std::thread::scope(|scope| {
+        scope.spawn(|| finish_all(&test, large));
+        await_waiting(LARGE as u64);
+        (0..4).for_each(|_| write(&test, "bulk", 0, LARGE));
+        // Two moves take the whole budget as soon as the first batch is written.
+        let moves = [(); 2].map(|()| scope.spawn(|| scheduler.acquire(Class::Move, half_bytes)));
+        await_waiting(2 * half_bytes);
+        drop(running);
+        let _moves = moves.map(|thread| thread.join().unwrap());
+        await_waiting(4 * LARGE as u64);
+        assert_eq!(high_watermark(&test, "bulk", 0), 0);
+    });
+    assert_eq!(high_watermark(&test, "bulk", 0), 5);
+    assert_eq!(step(&test), 0);
+}
+
+#[test]
+fn the_class_interval_is_slowed_once_the_disk_is_a_second_behind() {
+    for (class, is_slowed) in [("interval", true), ("memory", false)] {
+        let test = broker(&[("ottla.durability", class)]);
+        let scheduler = test.disk.scheduler();
+        scheduler.scale_to(1 << 10);
+        scheduler.note_commit(0, 1, Duration::ZERO);
+        scheduler.note_commit(1 << 20, 1, Duration::from_secs(1));
+        let batches = scheduler.bytes_per_second().unwrap() as usize / (LARGE + 100);
+        assert!((0..batches).all(|_| !write_is_slowed(&test, "bulk", 0, LARGE)));
+        assert_eq!(write_is_slowed(&test, "bulk", 0, LARGE), is_slowed);
+        assert!(!write_is_slowed(&test, "t", 0, 100), "it adds little");
+        while step(&test) > 0 {}
+        assert!(!write_is_slowed(&test, "bulk", 0, LARGE));
+    }
 }
 
 fn dirty_bytes(test: &TestReplicas, index: i32) -> u64 {

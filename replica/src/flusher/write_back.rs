@@ -13,7 +13,7 @@ use ottla_storage::scheduler::{self, Class, Load, WriteBack};
 
 use super::FlushQueue;
 use crate::log_dirs::LogDir;
-use crate::partition::{Dirtied, Partition};
+use crate::partition::{Dirtied, Flush, Partition};
 
 /// A log is written back once it has this fraction of the disk's budget.
 const PIECES_PER_BUDGET: u64 = 4;
@@ -21,6 +21,8 @@ const PIECES_PER_BUDGET: u64 = 4;
 const BUDGETS_KEPT: u64 = 16;
 /// One piece takes this fraction of a large backlog.
 const PIECES_PER_BACKLOG: u64 = 32;
+/// A flush writes back at most this often before its sync, so that it ends although appends go on.
+const PASSES_MAX: usize = 8;
 
 type Key = (TopicId, i32);
 
@@ -143,6 +145,34 @@ impl FlushQueue {
             }
         }
         bytes
+    }
+
+    /// Writes a large flush of `bytes` back, and then what has been appended in the meantime,
+    /// because its sync would hand that to the device without a permit.
+    pub(super) fn write_before_sync(
+        &self,
+        partition: &Partition,
+        flush: &mut Flush,
+        class: Class,
+        bytes: u64,
+    ) {
+        let mut pass = || {
+            partition.extend_flush(flush).is_some_and(|work| {
+                let is_written = self.write_ranges(class, work.ranges);
+                if is_written {
+                    partition.wrote_back(work.position);
+                }
+                is_written
+            })
+        };
+        let dir = partition.log_dir();
+        let (group, mut goes_on) = (&self.lines[self.line_of(&dir)].sync_group, false);
+        group.after(bytes, dir.disk.scheduler().load().limit_bytes, || {
+            goes_on = pass();
+        });
+        for _ in 1..PASSES_MAX {
+            goes_on = goes_on && pass();
+        }
     }
 
     /// Writes ranges of one disk back when `class` has its turn. Returns false after an error,

@@ -37,7 +37,18 @@ impl Task for DiskProbeTask {
     fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
         let has_other_brokers = self.metadata.image().brokers.iter().nth(1).is_some();
         if has_other_brokers && self.dir.is_online() {
-            self.dir.probe(executor.now());
+            let began = executor.now();
+            self.dir.probe(began);
+            let took = executor.now().saturating_duration_since(began);
+            let (log_dir, watchdog) = (&self.dir.path, &self.dir.watchdog);
+            match (watchdog.probe_took(took), watchdog.is_slow()) {
+                (false, _) => {}
+                (true, true) => tracing::warn!(
+                    %log_dir, ?took,
+                    "the disk is slow or overloaded, and delays all writes to its partitions"
+                ),
+                (true, false) => tracing::info!(%log_dir, "the disk is no longer slow"),
+            }
         }
         Some(executor.now() + PROBE_INTERVAL)
     }

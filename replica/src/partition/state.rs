@@ -324,6 +324,11 @@ impl PartitionState {
         self.log_end
     }
 
+    /// Returns the position that the running flush reaches if it covers all appends so far.
+    pub fn flush_extends(&self) -> Position {
+        self.log_end
+    }
+
     /// Records a successful flush up to `to`. Returns the bytes that became readable, and the flush
     /// to schedule for later appends.
     pub fn flushed(&mut self, to: Position, now: Instant) -> (u64, FlushDue) {

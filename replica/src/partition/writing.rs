@@ -594,6 +594,31 @@ impl Partition {
         })
     }
 
+    /// Takes the log's dirty bytes for the write-back that precedes `flush`, unless they are few.
+    /// Unless it is a checkpoint, the flush then covers all appends so far, since its sync writes
+    /// them anyway.
+    pub(crate) fn extend_flush(&self, flush: &mut Flush) -> Option<PartitionWriteBack> {
+        self.with(|inner, _| {
+            let small_bytes = u64::from(inner.dir_assignment.disk.scheduler().small_bytes());
+            let (position, is_paused) = (inner.dirty.position(), inner.is_paused);
+            let log = inner.log_mut().ok()?;
+            if is_paused || log.poisoned() || log.was_truncated_since(&flush.work) {
+                return None;
+            }
+            let taken = (log.dirty_bytes() > small_bytes).then(|| PartitionWriteBack {
+                ranges: log.take_all_dirty(),
+                left_bytes: 0,
+                position,
+            });
+            if !flush.is_checkpoint {
+                flush.work = log.begin_flush();
+                flush.to = inner.state.flush_extends();
+                flush.position = position;
+            }
+            taken
+        })
+    }
+
     /// Starts a flush through the journal of `dir`. With `None`, the partition stays queued and
     /// needs [`Partition::begin_flush`].
     pub(crate) fn begin_journal_flush(&self, dir: &Arc<LogDir>, max_bytes: u32) -> Option<Flush> {
@@ -876,9 +901,22 @@ impl Inner {
     }
 
     /// Whether to throttle this append: it is from a client, its durability class does not wait for
-    /// the disk, and the dirty budget is exhausted.
+    /// the disk, and the dirty budget is exhausted or the disk is behind.
     pub(super) fn is_to_be_slowed(&self, origin: Origin) -> bool {
-        origin.is_client() && self.state.durability() != Durability::Commit && self.dirty.is_spent()
+        origin.is_client()
+            && match self.state.durability() {
+                Durability::Commit => false,
+                Durability::Interval => self.dirty.is_spent() || self.is_disk_behind(),
+                Durability::Memory => self.dirty.is_spent(),
+            }
+    }
+
+    /// Whether the disk has so much to write that a sync would be late, and this log contributes.
+    fn is_disk_behind(&self) -> bool {
+        let dir = self.dir_assignment.dir();
+        let scheduler = dir.disk.scheduler();
+        self.state.unflushed_bytes() > u64::from(scheduler.small_bytes())
+            && (scheduler.bytes_per_second()).is_some_and(|bytes| dir.dirty.used_bytes() > bytes)
     }
 }
 

@@ -45,6 +45,13 @@ impl Log {
         ranges
     }
 
+    /// Hands all dirty bytes to the write-back that precedes a sync.
+    pub fn take_all_dirty(&mut self) -> Vec<WriteBack> {
+        let ranges = self.dirty_ranges();
+        self.dirty_bytes = 0;
+        ranges
+    }
+
     /// Hands at most `max_bytes` of the oldest dirty bytes to write-back. It leaves out a large
     /// log's last page, because the next append would have to wait for it or write it again.
     pub fn take_dirty(&mut self, max_bytes: u64) -> Vec<WriteBack> {

@@ -6,7 +6,7 @@
 //! bytes in flight have delayed a commit.
 
 use std::collections::VecDeque;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The most that a small flush has. All other sizes are multiples of it.
 pub const SMALL_BYTES: u32 = 16 << 10;
@@ -26,7 +26,13 @@ const OPERATION: u64 = 2;
 const MEASURABLE: u64 = 16;
 /// Above 48 KiB, a second copy in the journal costs more than the operations of a flush of its own.
 const JOURNALED_IF_SATURATED: u64 = 3;
+/// The journal takes a flush of this size however busy the disk is.
+pub const ALWAYS_JOURNALED_BYTES: u64 = JOURNALED_IF_SATURATED * SMALL_BYTES as u64;
+/// Up to 128 KiB, the saved round trips are worth a second copy even on a busy disk.
+const JOURNALED_IF_BUSY: u64 = 8;
 const JOURNALED_MAX: u64 = 16;
+/// A disk is busy once the appends are this many limits ahead of a quarter of its throughput.
+const EXCESS_LIMITS: u64 = 4;
 /// The latency of an idle disk may grow by half, and by this, with each commit.
 const LATENCY_STEP: Duration = Duration::from_micros(100);
 
@@ -60,6 +66,8 @@ pub struct Load {
     pub in_flight_bytes: u64,
     /// The bytes of the transfers that wait for their turn.
     pub waiting_bytes: u64,
+    /// The time in which the device moves `limit_bytes`.
+    queue_time: Duration,
     small_bytes: u64,
 }
 
@@ -74,6 +82,13 @@ impl Load {
         self.waiting_bytes > self.limit_bytes
     }
 
+    /// Returns the bytes that the device moves in `time`, or `None` if it is too fast to tell.
+    pub fn bytes_in(&self, time: Duration) -> Option<u64> {
+        let bytes = u128::from(self.limit_bytes) * time.as_micros() / self.queue_time.as_micros();
+        let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
+        (self.limit_bytes < LIMIT_MAX * self.small_bytes).then_some(bytes)
+    }
+
     /// Returns the largest flush that the journal ever takes.
     pub fn journaled_bytes_max(small_bytes: u32) -> u64 {
         JOURNALED_MAX * u64::from(small_bytes)
@@ -82,12 +97,35 @@ impl Load {
     /// Returns the largest flush that a commit should take, if flushes of `due_bytes` wait for it.
     /// The journal saves round trips but writes the bytes twice, so it takes the larger flushes
     /// only while the disk has throughput to spare.
-    pub fn journaled_bytes(&self, due_bytes: u64) -> u64 {
+    pub fn journaled_bytes(&self, due_bytes: u64, appends: &AppendRate) -> u64 {
         if self.in_flight_bytes + self.waiting_bytes + due_bytes > self.limit_bytes {
             JOURNALED_IF_SATURATED * self.small_bytes
+        } else if appends.excess_bytes > EXCESS_LIMITS * self.limit_bytes {
+            JOURNALED_IF_BUSY * self.small_bytes
         } else {
             JOURNALED_MAX * self.small_bytes
         }
+    }
+}
+
+/// Tells a steady load that keeps the disk busy, although little is ever queued, from a burst.
+#[derive(Default)]
+pub struct AppendRate {
+    last: Option<(Instant, u64)>,
+    /// The bytes by which the appends have lately exceeded a quarter of the device's throughput.
+    excess_bytes: u64,
+}
+
+impl AppendRate {
+    /// Notes that `total_bytes` have been appended to the disk's logs so far.
+    pub fn note(&mut self, total_bytes: u64, now: Instant, load: &Load) {
+        let Some((then, before_bytes)) = self.last.replace((now, total_bytes)) else {
+            return;
+        };
+        let allowed_bytes = load.bytes_in(now.saturating_duration_since(then) / 4);
+        self.excess_bytes = (self.excess_bytes + total_bytes.saturating_sub(before_bytes))
+            .saturating_sub(allowed_bytes.unwrap_or(u64::MAX))
+            .min(2 * EXCESS_LIMITS * load.limit_bytes);
     }
 }
 
@@ -113,6 +151,7 @@ impl<W> ByteBudget<W> {
                 limit_bytes: LIMIT_AT_START * small_bytes,
                 in_flight_bytes: 0,
                 waiting_bytes: 0,
+                queue_time: QUEUE_TIME,
                 small_bytes,
             },
             latency: None,
@@ -194,7 +233,7 @@ impl<W> ByteBudget<W> {
             && let Some(limit_bytes) = self.estimate(grant.load_bytes, delay)
             && (limit_bytes > self.load.limit_bytes || delay > QUEUE_TIME_WITHOUT_COMMITS)
         {
-            self.load.limit_bytes = limit_bytes;
+            self.set_limit(limit_bytes);
         }
     }
 
@@ -208,7 +247,20 @@ impl<W> ByteBudget<W> {
         self.latency = Some(latency);
         self.transfers_since_commit = 0;
         if let Some(limit_bytes) = self.estimate(ahead_bytes + bytes, took - latency) {
-            self.load.limit_bytes = limit_bytes;
+            self.set_limit(limit_bytes);
+        }
+    }
+
+    fn set_limit(&mut self, limit_bytes: u64) {
+        self.load.limit_bytes = limit_bytes;
+        self.load.queue_time = self.queue_time();
+    }
+
+    fn queue_time(&self) -> Duration {
+        if self.transfers_since_commit < TRANSFERS_WITHOUT_COMMITS {
+            QUEUE_TIME
+        } else {
+            QUEUE_TIME_WITHOUT_COMMITS
         }
     }
 
@@ -221,12 +273,7 @@ impl<W> ByteBudget<W> {
             small_bytes,
             ..
         } = self.load;
-        let queue_time = if self.transfers_since_commit < TRANSFERS_WITHOUT_COMMITS {
-            QUEUE_TIME
-        } else {
-            QUEUE_TIME_WITHOUT_COMMITS
-        };
-        let moved = u128::from(bytes) * queue_time.as_micros() / delay.as_micros().max(1);
+        let moved = u128::from(bytes) * self.queue_time().as_micros() / delay.as_micros().max(1);
         let moved = u64::try_from(moved).unwrap_or(u64::MAX);
         let next = moved.clamp(limit_bytes / 4, limit_bytes + limit_bytes / 16);
         let next = next.clamp(LIMIT_MIN * small_bytes, LIMIT_MAX * small_bytes);

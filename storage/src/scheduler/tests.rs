@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::os::unix::fs::MetadataExt as _;
+use std::time::Instant;
 
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -180,12 +181,55 @@ fn each_class_gets_an_equal_share_whatever_its_sizes() {
 #[test]
 fn the_journal_takes_a_medium_flush_only_while_the_disk_has_throughput_to_spare() {
     let scheduler = Scheduler::default();
-    assert_eq!(scheduler.load().journaled_bytes(MIB), 256 << 10);
-    assert_eq!(scheduler.load().journaled_bytes(5 * MIB), 48 << 10);
+    let journaled =
+        |due_bytes| (scheduler.load()).journaled_bytes(due_bytes, &AppendRate::default());
+    assert_eq!(journaled(MIB), 256 << 10);
+    assert_eq!(journaled(5 * MIB), 48 << 10);
     let running = scheduler.acquire(Class::WriteBack, 100 * MIB);
-    assert_eq!(scheduler.load().journaled_bytes(200_000), 48 << 10);
+    assert_eq!(journaled(200_000), 48 << 10);
     drop(running);
-    assert_eq!(scheduler.load().journaled_bytes(200_000), 256 << 10);
+    assert_eq!(journaled(200_000), 256 << 10);
+}
+
+#[test]
+fn a_steady_load_above_a_quarter_of_the_throughput_makes_the_disk_busy() {
+    let mut model = Model::new(125.0, 1_000);
+    model.add(Class::LargeFlush, 64, 300_000);
+    model.run(500, true);
+    let mut load = model.budget.load();
+    (load.in_flight_bytes, load.waiting_bytes) = (0, 0);
+    let (mut appends, mut now, mut total_bytes) = (AppendRate::default(), Instant::now(), 0);
+    for (megabytes_per_second, ms, kibibytes) in [
+        (20, 5_000, 256),
+        (100, 20, 256),
+        (50, 1_000, 128),
+        (10, 1_000, 256),
+    ] {
+        for _ in 0..ms {
+            now += Duration::from_millis(1);
+            total_bytes += megabytes_per_second * 1_000;
+            appends.note(total_bytes, now, &load);
+        }
+        let journaled = load.journaled_bytes(0, &appends);
+        assert_eq!(journaled, kibibytes << 10, "{megabytes_per_second}");
+    }
+}
+
+#[test]
+fn the_estimate_of_the_throughput_is_the_same_with_and_without_commits() {
+    let mut model = Model::new(125.0, 1_000);
+    model.add(Class::LargeFlush, 64, 1_000_000);
+    for has_commits in [false, true] {
+        model.run(1_000, has_commits);
+        let bytes = model.budget.load().bytes_in(Duration::from_secs(1));
+        assert!(
+            (100 * MIB..150 * MIB).contains(&bytes.unwrap()),
+            "{bytes:?}"
+        );
+    }
+    model.bytes_per_second = 1e10;
+    model.run(1_000, true);
+    assert_eq!(model.budget.load().bytes_in(Duration::from_secs(1)), None);
 }
 
 #[test]

@@ -90,6 +90,21 @@ fn a_disk_that_keeps_a_probe_for_too_long_is_reported_as_hung() {
 }
 
 #[test]
+fn a_disk_is_slow_after_five_slow_probes_in_a_row_and_until_five_quick_ones() {
+    let test = TestBroker::new();
+    let dir = test.broker.replicas.log_dirs.iter().next().unwrap();
+    let is_slow_after = |ms| {
+        dir.watchdog.probe_took(Duration::from_millis(ms));
+        let found = of_log_dirs(&test.broker, test.now);
+        u8::from(found.iter().any(|one| one.is(health::LOG_DIR_SLOW)))
+    };
+    let seen = [900, 900, 50, 200, 200, 200, 200, 200].map(is_slow_after);
+    assert_eq!(seen, [0, 0, 0, 0, 0, 0, 0, 1]);
+    let seen = [50, 200, 50, 50, 50, 50, 50].map(is_slow_after);
+    assert_eq!(seen, [1, 1, 1, 1, 1, 1, 0]);
+}
+
+#[test]
 fn incidents_are_reported_with_their_folders_after_a_restart() {
     let test = TestBroker::new();
     test.create_topic("t", 2);

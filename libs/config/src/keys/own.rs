@@ -106,9 +106,10 @@ pub(super) const KEYS: &[Key] = &[
         "-1",
         "Maximum unflushed bytes per log directory for the durability classes interval and \
          memory. Above this limit a batch is acknowledged only after it is on disk, which \
-         slows producers to the disk's speed. With -1 the directories share a tenth of the \
-         memory, at most 1 GiB each. Each gets at least 256 MiB, as long as that is no more than \
-         an eighth of the memory.",
+         slows producers to the disk's speed. The class interval is also slowed once the disk is \
+         a second behind. With -1 the directories share a tenth of the memory, at most 1 GiB \
+         each. Each gets at least 256 MiB, as long as that is no more than an eighth of the \
+         memory.",
     )
     .at_least(-1)
     .cluster_wide()

@@ -22,7 +22,7 @@ use crate::state::{Node, NodeExtractor};
 pub(super) const NAMED_MAX: usize = 10;
 /// If HTTP requires a login, this unauthenticated route includes names only for these kinds of
 /// problems. The other kinds would reveal topic names.
-const NAMED_TO_ALL: [Kind; 8] = [
+const NAMED_TO_ALL: [Kind; 9] = [
     health::VOTERS_BEHIND,
     health::BROKERS_FENCED,
     health::LOG_DIR_OFFLINE,
@@ -30,6 +30,7 @@ const NAMED_TO_ALL: [Kind; 8] = [
     health::LOG_DIR_READ_ONLY,
     health::LOG_DIR_FULL,
     health::LOG_DIR_LOW,
+    health::LOG_DIR_SLOW,
     health::SEGMENTS_DAMAGED,
 ];
 
