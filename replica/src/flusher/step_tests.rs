@@ -5,6 +5,7 @@ use std::thread::JoinHandle;
 
 use ottla_controller::record::LogTruncation;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
+use ottla_storage::disk::memory::Crash;
 
 use super::*;
 use crate::clock::Times;
@@ -217,7 +218,7 @@ fn a_commit_passes_a_large_flush_and_a_deletion_that_wait_for_their_turn() {
 
 #[test]
 fn what_is_appended_while_a_large_flush_waits_also_takes_its_turn_and_shares_the_sync() {
-    let test = broker(&[]);
+    let test = broker(&[("log.segment.bytes", "1048576")]);
     let scheduler = test.disk.scheduler();
     let await_waiting = |bytes: u64| {
         let deadline = Instant::now() + Duration::from_secs(60);
@@ -243,7 +244,11 @@ fn what_is_appended_while_a_large_flush_waits_also_takes_its_turn_and_shares_the
         assert_eq!(high_watermark(&test, "bulk", 0), 0);
     });
     assert_eq!(high_watermark(&test, "bulk", 0), 5);
-    assert_eq!(step(&test), 0);
+    test.disk.crash(Crash::PowerLossOfAllUnsynced);
+    let files = test.disk.list("bulk-0").unwrap();
+    let segments = files.iter().filter(|file| file.name.ends_with(".log"));
+    let batches = segments.map(|file| file.len_bytes / LARGE as u64);
+    assert_eq!(Vec::from_iter(batches), [3, 2]);
 }
 
 #[test]
