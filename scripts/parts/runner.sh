@@ -74,7 +74,8 @@ summary() {
     sed -En -e 's/^ *(FAIL|TIMEOUT|SIG[A-Z]+) \[[^]]*\]( \([^)]*\))?/\1:/p' \
         -e 's/^---- (.*) stdout ----$/FAIL: \1/p' "$work/output" | sort -u
     [ -z "$failed" ] ||
-        sed -En -e '/^ *Error: /p' -e '/ panicked at |^ *---- .* ----$/{N;p;}' "$work/output" |
+        sed -En -e '/^ *Error: /p' \
+            -e '/ panicked at |^ *Caused by:|^ *---- .* ----$/{N;p;}' "$work/output" |
         cut -c 1-300 | sed -n 1,20p
     awk '/^test result: |^ *Summary / { for (i = 2; i <= NF; i++) {
             if ($i ~ /^passed/) passed += $(i - 1)

@@ -9,6 +9,8 @@
 //! power failure leaves the state of an earlier write, from which the log is replayed.
 
 use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -38,6 +40,11 @@ const MEMTABLE_SIZE_BYTES: usize = 4 << 20;
 const CACHE_SIZE_BYTES: usize = 8 << 20;
 const WAL_SIZE_BYTES_MAX: u64 = 16 << 20;
 const OPEN_FILES_MAX: i32 = 256;
+
+/// RocksDB's write-ahead logs and manifests consist of blocks of this size, each of whole records.
+const BLOCK_BYTES: u64 = 32 << 10;
+/// The record types of recycled logs, which this store never writes.
+const RECYCLED_TYPES: [u8; 6] = [5, 6, 7, 8, 11, 131];
 
 /// A directory for a store, which is opened when it is needed.
 pub struct RocksHome {
@@ -87,12 +94,15 @@ enum FormatError {
     Format,
     #[error("the applied offset of {image} has an invalid length of {len} bytes")]
     Applied { image: String, len: usize },
+    #[error("{} has a record of an invalid type", .0.display())]
+    RecordType(PathBuf),
 }
 
 impl RocksStore {
     /// Opens the store in a directory, creating it if it is missing; the parent must exist.
     /// [`StateStoreHome::open_or_replace`] recovers from [`ImageError::Damaged`].
     pub fn open(path: &Path) -> Result<RocksStore, ImageError> {
+        check_record_types(path)?;
         let db = DB::open(&options(), path).map_err(open_error)?;
         match db.get_pinned(FORMAT_KEY).map_err(error)?.as_deref() {
             Some(FORMAT) => {}
@@ -121,6 +131,38 @@ impl RocksStore {
             Err(error) => Err(ImageError::Failed(error.into())),
         }
     }
+}
+
+/// Finds the damage on which RocksDB 11.8 would loop for ever while it opens the store: a record
+/// with the type of a recycled log, in a log that is not recycled (RocksDB's issue 13333). Files
+/// that cannot be read are left for RocksDB to report.
+fn check_record_types(path: &Path) -> Result<(), ImageError> {
+    for entry in std::fs::read_dir(path).into_iter().flatten().flatten() {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let has_records = name.ends_with(".log") || name.starts_with("MANIFEST-");
+        if has_records && has_recycled_record(&entry.path()).unwrap_or(false) {
+            let damage = FormatError::RecordType(entry.path());
+            return Err(ImageError::Damaged(damage.into()));
+        }
+    }
+    Ok(())
+}
+
+fn has_recycled_record(path: &Path) -> io::Result<bool> {
+    let (file, mut block) = (File::open(path)?, Vec::new());
+    while (&file).take(BLOCK_BYTES).read_to_end(&mut block)? > 0 {
+        let mut rest = block.as_slice();
+        // A record starts with its checksum, its length and its type.
+        while let [_, _, _, _, low, high, kind, after @ ..] = rest {
+            if RECYCLED_TYPES.contains(kind) {
+                return Ok(true);
+            }
+            let len_bytes = usize::from(u16::from_le_bytes([*low, *high]));
+            rest = after.get(len_bytes..).unwrap_or_default();
+        }
+        block.clear();
+    }
+    Ok(false)
 }
 
 fn options() -> Options {

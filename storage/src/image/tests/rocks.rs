@@ -125,6 +125,33 @@ fn a_write_ahead_log_is_good_up_to_its_first_damage() {
 }
 
 #[test]
+fn a_store_opens_whatever_type_a_damaged_record_has() {
+    let dir = tempfile::tempdir().unwrap();
+    let home = RocksHome::new(dir.path().join("image"));
+    for kind in (0..=12).chain(128..=132) {
+        for is_manifest in [false, true] {
+            home.destroy().unwrap();
+            let mut image = home.open().unwrap().image("a").unwrap();
+            image.write(&[Change::put("k", "v")], Offset(1)).unwrap();
+            drop(image);
+            let path = dir.path().join("image");
+            let manifest = std::fs::read_to_string(path.join("CURRENT")).unwrap();
+            let suffix = if is_manifest { manifest.trim() } else { ".log" };
+            let file = files(&path, suffix).pop().unwrap();
+            let mut content = std::fs::read(&file).unwrap();
+            let second = 7 + usize::from(u16::from_le_bytes([content[4], content[5]]));
+            if std::mem::replace(&mut content[second + 6], kind) == kind {
+                continue;
+            }
+            std::fs::write(&file, content).unwrap();
+            let (store, _) = home.open_or_replace().unwrap();
+            let applied = store.image("a").unwrap().applied_to();
+            assert_eq!(applied, None, "type {kind} in {file:?}");
+        }
+    }
+}
+
+#[test]
 fn a_damaged_block_is_an_error_of_the_read() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("image");
