@@ -58,6 +58,7 @@ use ottla_storage::log::compact::TombstoneGuard;
 use ottla_storage::log::{
     AppendError, BadBatchRange, Log, LogConfig, LogError, ReadError, RecordValidator,
 };
+use ottla_storage::scheduler::JournalCredit;
 
 use crate::clock::Clock;
 use crate::deletion::{ALL_OFFSETS, Reason};
@@ -333,6 +334,7 @@ struct Inner {
     is_flush_deferred: bool,
     /// The number of running flushes and checkpoints.
     flushing: u32,
+    credit: JournalCredit,
     /// Whether this replica leads a released mirror that still has open transactions from its
     /// source.
     owes_aborts: bool,
@@ -432,6 +434,7 @@ impl Partition {
             is_paused: false,
             is_flush_deferred: false,
             flushing: 0,
+            credit: JournalCredit::default(),
             owes_aborts: false,
             tier: None,
             is_behind_tier: false,

@@ -20,7 +20,7 @@ mod budget;
 mod tests;
 mod transfers;
 
-pub use budget::{ALWAYS_JOURNALED_BYTES, AppendRate, Class, Load, SMALL_BYTES};
+pub use budget::{ALWAYS_JOURNALED_BYTES, AppendRate, Class, JournalCredit, Load, SMALL_BYTES};
 use budget::{ByteBudget, Grant};
 pub use transfers::{WriteBack, load, load_ahead, write_back};
 pub(crate) use transfers::{free_in_steps, remove_in_steps};

@@ -193,6 +193,27 @@ fn medium_batches_wait_for_one_commit_on_an_idle_disk_and_are_written_once_on_a_
 }
 
 #[test]
+fn a_small_producer_stays_in_the_journal_after_a_delay_and_a_bulk_producer_does_not() {
+    let test = broker(&[]);
+    // With its largest budget in use, the disk stays saturated however quick the commits are.
+    let scheduler = test.disk.scheduler();
+    (0..100).for_each(|_| scheduler.note_commit(1 << 20, 1, Duration::ZERO));
+    let _saturated = scheduler.acquire(Class::Compaction, u64::MAX);
+    // Returns whether one commit has made the bytes durable.
+    let is_journaled = |index, bytes| {
+        let before = high_watermark(&test, "t", index);
+        write(&test, "t", index, bytes);
+        let commit = test.replicas.flush.start(0, Lane::Journal);
+        test.replicas.flush.finish(commit.unwrap());
+        high_watermark(&test, "t", index) > before
+    };
+    assert!((0..25).all(|_| is_journaled(0, 10_000)));
+    assert!(!is_journaled(1, 80_000), "this log had no small flushes");
+    assert!((0..3).all(|_| is_journaled(0, 80_000)));
+    assert!(!is_journaled(0, 80_000), "its flushes are no longer small");
+}
+
+#[test]
 fn a_commit_passes_a_large_flush_and_a_deletion_that_wait_for_their_turn() {
     let test = broker(&[]);
     let scheduler = test.disk.scheduler();

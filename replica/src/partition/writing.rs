@@ -621,13 +621,16 @@ impl Partition {
 
     /// Starts a flush through the journal of `dir`. With `None`, the partition stays queued and
     /// needs [`Partition::begin_flush`].
-    pub(crate) fn begin_journal_flush(&self, dir: &Arc<LogDir>, max_bytes: u32) -> Option<Flush> {
+    pub(crate) fn begin_journal_flush(&self, dir: &Arc<LogDir>, usual_bytes: u32) -> Option<Flush> {
+        let small_bytes = dir.disk.scheduler().small_bytes();
         self.with(|inner, _| {
             if inner.is_paused || !Arc::ptr_eq(inner.dir_assignment.dir(), dir) {
                 return None;
             }
-            let work = inner.log().ok()?.begin_journal_flush(max_bytes);
-            Some(inner.flush_begins(work?))
+            let max_bytes = inner.credit.flush_bytes_max(usual_bytes, small_bytes);
+            let work = inner.log().ok()?.begin_journal_flush(max_bytes)?;
+            (inner.credit).note(work.journal_bytes() as u32, usual_bytes, small_bytes);
+            Some(inner.flush_begins(work))
         })
     }
 

@@ -31,6 +31,8 @@ pub const ALWAYS_JOURNALED_BYTES: u64 = JOURNALED_IF_SATURATED * SMALL_BYTES as 
 /// Up to 128 KiB, the saved round trips are worth a second copy even on a busy disk.
 const JOURNALED_IF_BUSY: u64 = 8;
 const JOURNALED_MAX: u64 = 16;
+/// A log's [`JournalCredit`] is at most 512 KiB.
+const CREDIT_MAX: u32 = 32;
 /// A disk is busy once the appends are this many limits ahead of a quarter of its throughput.
 const EXCESS_LIMITS: u64 = 4;
 /// The latency of an idle disk may grow by half, and by this, with each commit.
@@ -126,6 +128,28 @@ impl AppendRate {
         self.excess_bytes = (self.excess_bytes + total_bytes.saturating_sub(before_bytes))
             .saturating_sub(allowed_bytes.unwrap_or(u64::MAX))
             .min(2 * EXCESS_LIMITS * load.limit_bytes);
+    }
+}
+
+/// The bytes of one log that the journal takes although the disk is saturated. Small flushes earn
+/// them. Without them, one delay would make a small producer's next flush large, and while that
+/// waited behind bulk data, the flush after it would become large too.
+#[derive(Default)]
+pub struct JournalCredit(u32);
+
+impl JournalCredit {
+    /// Returns the largest flush of this log for a commit that takes `usual_bytes` of others.
+    pub fn flush_bytes_max(&self, usual_bytes: u32, small_bytes: u32) -> u32 {
+        usual_bytes.max(self.0.min(JOURNALED_MAX as u32 * small_bytes))
+    }
+
+    /// Notes a flush of `bytes` that such a commit has taken.
+    pub fn note(&mut self, bytes: u32, usual_bytes: u32, small_bytes: u32) {
+        if bytes > usual_bytes {
+            self.0 = self.0.saturating_sub(bytes);
+        } else if bytes <= JOURNALED_IF_SATURATED as u32 * small_bytes {
+            self.0 = (self.0 + bytes).min(CREDIT_MAX * small_bytes);
+        }
     }
 }
 
