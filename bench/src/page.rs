@@ -144,7 +144,7 @@ mod tests {
         let page = read("docs/reference/benchmarks.md");
         assert!(whole(&by_id) == page, "{advice}");
         let readme = read("README.md");
-        let table = headline(&by_id).unwrap_or_default();
+        let table = headline(&by_id).unwrap();
         assert!(
             with_headline(&readme, &table).unwrap() == readme,
             "{advice}"
