@@ -252,8 +252,14 @@ impl LogDir {
 
     /// Whether an append may wait for a commit of the file system that queues behind other work.
     pub(crate) fn appends_may_wait(&self) -> bool {
-        self.running_syncs.load(Ordering::Relaxed) > 0
-            && self.disk.scheduler().in_flight_bytes() > 0
+        /// A faster disk takes so many appends that their hand-overs would cost a tenth of its
+        /// throughput.
+        const BYTES_PER_SECOND_MAX: u64 = 500_000_000;
+        self.running_syncs.load(Ordering::Relaxed) > 0 && {
+            let scheduler = self.disk.scheduler();
+            scheduler.in_flight_bytes() > 0
+                && (scheduler.bytes_per_second()).is_some_and(|it| it < BYTES_PER_SECOND_MAX)
+        }
     }
 
     /// Runs syncs of logs' own files.

@@ -333,7 +333,7 @@ fn write_back_frees_the_dirty_budget_of_a_topic_without_syncs() {
 }
 
 #[test]
-fn an_append_hands_its_thread_over_only_while_a_sync_queues_behind_other_work() {
+fn an_append_hands_its_thread_over_only_while_a_sync_queues_behind_other_work_on_a_slow_disk() {
     thread_local! {
         static HANDED_OVER: std::cell::Cell<u32> = const { std::cell::Cell::new(0) };
     }
@@ -343,14 +343,19 @@ fn an_append_hands_its_thread_over_only_while_a_sync_queues_behind_other_work() 
     });
     let test = broker(&[]);
     let dir = test.partition("t", 0).log_dir();
+    let scheduler = test.disk.scheduler();
+    scheduler.note_commit(0, 1, Duration::ZERO);
     dir.while_syncing(|| write(&test, "t", 0, SMALL));
-    let _running = test.disk.scheduler().acquire(Class::ColdRead, 1);
+    let _running = scheduler.acquire(Class::ColdRead, 1);
     write(&test, "t", 1, SMALL);
     assert_eq!(HANDED_OVER.get(), 0);
     dir.while_syncing(|| write(&test, "t", 2, SMALL));
     assert_eq!(HANDED_OVER.get(), 1);
+    (0..5).for_each(|_| scheduler.note_commit(1 << 20, 1, Duration::ZERO));
+    dir.while_syncing(|| write(&test, "t", 3, SMALL));
+    assert_eq!(HANDED_OVER.get(), 1, "the disk has proved to be fast");
     step(&test);
-    assert_eq!(committed(&test, "t", 8), 3);
+    assert_eq!(committed(&test, "t", 8), 4);
 }
 
 #[test]
