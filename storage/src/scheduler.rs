@@ -87,8 +87,8 @@ impl Scheduler {
         }
     }
 
-    /// Returns a permit for all of the bytes if the disk has no other work and they leave half of
-    /// the budget free. Its holder may therefore keep it during a sync.
+    /// Returns a permit for all of the bytes if they are at most half of the budget, and the disk
+    /// has no other work or is very fast and gets no commits. Its holder may keep it during a sync.
     pub fn acquire_if_idle(&self, class: Class, bytes: u64) -> Option<Permit<'_>> {
         let mut budget = self.budget.lock();
         let grant = budget.start_if_idle(class, bytes)?;

@@ -16,6 +16,10 @@ const QUEUE_TIME: Duration = Duration::from_millis(10);
 const QUEUE_TIME_WITHOUT_COMMITS: Duration = Duration::from_millis(30);
 /// A disk gets no commits if this many transfers have ended since the last one.
 const TRANSFERS_WITHOUT_COMMITS: u32 = 256;
+/// A disk whose limit is at its upper bound may have this many limits in flight, once
+/// [`TRANSFERS_UNTIL_RELAXED`] transfers have ended since its last commit.
+const RELAXED_LIMITS: u64 = 4;
+const TRANSFERS_UNTIL_RELAXED: u32 = 32;
 /// The bounds of the limit, and its first value: 1, 16 and 4 MiB.
 const LIMIT_MIN: u64 = 64;
 const LIMIT_MAX: u64 = 1024;
@@ -202,10 +206,22 @@ impl<W> ByteBudget<W> {
         Some(self.start(class as usize, bytes))
     }
 
-    /// Starts a whole transfer if there is no other, and it leaves room for another.
+    /// Starts a whole transfer if none waits, and either there is no other or the limit is relaxed.
     pub(super) fn start_if_idle(&mut self, class: Class, bytes: u64) -> Option<Grant> {
-        let is_idle = self.load.in_flight_bytes == 0 && self.load.waiting_bytes == 0;
-        (is_idle && bytes <= self.load.limit_bytes / 2).then(|| self.start(class as usize, bytes))
+        let load = &self.load;
+        let has_room = match self.relaxed_bytes() {
+            Some(relaxed_bytes) => load.in_flight_bytes + bytes <= relaxed_bytes,
+            None => load.in_flight_bytes == 0,
+        };
+        let starts = has_room && load.waiting_bytes == 0 && bytes <= load.limit_bytes / 2;
+        starts.then(|| self.start(class as usize, bytes))
+    }
+
+    /// Returns the bytes that may be in flight on a very fast disk that has no commits to protect.
+    fn relaxed_bytes(&self) -> Option<u64> {
+        let is_fast = self.load.limit_bytes == LIMIT_MAX * self.load.small_bytes;
+        (is_fast && self.transfers_since_commit >= TRANSFERS_UNTIL_RELAXED)
+            .then_some(RELAXED_LIMITS * self.load.limit_bytes)
     }
 
     pub(super) fn enqueue(&mut self, class: Class, wanted_bytes: u64, waiter: W) {
@@ -232,7 +248,8 @@ impl<W> ByteBudget<W> {
         let is_alone = is_only_waiter && load.in_flight_bytes == 0;
         let bytes = wanted_bytes.min(load.limit_bytes / if is_alone { 1 } else { 2 });
         let charged_bytes = bytes.max(OPERATION * load.small_bytes);
-        (load.in_flight_bytes + charged_bytes <= load.limit_bytes).then_some(bytes)
+        let room_bytes = self.relaxed_bytes().unwrap_or(load.limit_bytes);
+        (load.in_flight_bytes + charged_bytes <= room_bytes).then_some(bytes)
     }
 
     fn start(&mut self, class: usize, bytes: u64) -> Grant {

@@ -357,3 +357,22 @@ fn a_removed_file_stays_whole_for_anybody_who_can_still_read_it() {
     remove("linked");
     assert_eq!(disk.open("link").unwrap().len_bytes().unwrap(), 20 * MIB);
 }
+
+#[test]
+fn a_very_fast_disk_has_a_longer_queue_until_a_commit_comes() {
+    let scheduler = Scheduler::default();
+    let flushes = || {
+        let flush = || scheduler.acquire_if_idle(Class::LargeFlush, 4 << 20);
+        Vec::from_iter(std::iter::from_fn(flush)).len()
+    };
+    let transfer = |_| drop(scheduler.acquire(Class::WriteBack, 1));
+    (0..100).for_each(|_| scheduler.note_commit(1 << 20, 1, Duration::ZERO));
+    assert_eq!(flushes(), 1);
+    (0..32).for_each(transfer);
+    assert_eq!(flushes(), 16);
+    scheduler.note_commit(0, 1, Duration::ZERO);
+    assert_eq!(flushes(), 1);
+    scheduler.note_commit(12 << 20, 1, Duration::from_millis(10));
+    (0..32).for_each(transfer);
+    assert_eq!(flushes(), 1, "this disk is not fast enough");
+}
