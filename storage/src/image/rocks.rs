@@ -9,7 +9,6 @@
 //! power failure leaves the state of an earlier write, from which the log is replayed.
 
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -136,6 +135,7 @@ impl RocksStore {
 /// Finds the damage on which RocksDB 11.8 would loop for ever while it opens the store: a record
 /// with the type of a recycled log, in a log that is not recycled (RocksDB's issue 13333). Files
 /// that cannot be read are left for RocksDB to report.
+#[expect(clippy::disallowed_methods, reason = "RocksDB uses no `Disk`")]
 fn check_record_types(path: &Path) -> Result<(), ImageError> {
     for entry in std::fs::read_dir(path).into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
@@ -148,8 +148,9 @@ fn check_record_types(path: &Path) -> Result<(), ImageError> {
     Ok(())
 }
 
+#[expect(clippy::disallowed_types, reason = "RocksDB uses no `Disk`")]
 fn has_recycled_record(path: &Path) -> io::Result<bool> {
-    let (file, mut block) = (File::open(path)?, Vec::new());
+    let (file, mut block) = (std::fs::File::open(path)?, Vec::new());
     while (&file).take(BLOCK_BYTES).read_to_end(&mut block)? > 0 {
         let mut rest = block.as_slice();
         // A record starts with its checksum, its length and its type.
