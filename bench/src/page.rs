@@ -34,11 +34,11 @@ fn head(titles: &[&str]) -> String {
 }
 
 fn table(part: &Part, measured: &Measured) -> String {
-    let sides = 0..measured.sides.len();
+    let (sides, limits) = (0..measured.sides.len(), measured.limits(part));
     let mut titles = vec!["figure"];
     titles.extend(measured.sides.iter().map(String::as_str));
     titles.extend((sides.len() == 2).then_some("ratio"));
-    titles.extend(part.limits.first().map(|_| "limit"));
+    titles.extend(limits.first().map(|_| "limit"));
     let mut text = head(&titles);
     let mark = |side| {
         if measured.was_starved(side) {
@@ -54,8 +54,8 @@ fn table(part: &Part, measured: &Measured) -> String {
         cells.extend(sides.clone().map(of_side));
         let ratios = if is_fair { figure.ratios() } else { Vec::new() };
         cells.extend((sides.len() == 2).then(|| cell(&ratios)));
-        let limit = part.limits.iter().find(|(name, _)| *name == figure.name);
-        cells.extend(part.limits.first().map(|_| match limit {
+        let limit = limits.iter().find(|(name, _)| *name == figure.name);
+        cells.extend(limits.first().map(|_| match limit {
             Some((_, limit)) if limit.is_met(&figure.of(0)) => limit.to_string(),
             Some((_, limit)) => format!("**{limit}**"),
             None => String::new(),
@@ -166,5 +166,20 @@ mod tests {
         assert!(text.contains(row), "{text}");
         let text = render(r#"{"name": "a p50, ms", "samples": [[1], [101]]}"#);
         assert!(text.contains("| 1 | 101 † | - |"), "{text}");
+    }
+
+    #[test]
+    fn a_volume_of_another_speed_has_no_limits() {
+        let part = parts::choose(&["volume-ext4".to_owned()]).unwrap()[0];
+        for is_other in [false, true] {
+            let saved = format!(
+                r#"{{"sides": ["Ottla"], "conditions": "", "method": "", "scale": 1, "pairs": 1,
+                "has_other_volume_speed": {is_other}, "failures": [],
+                "figures": [{{"name": "beside bulk: MB/s", "samples": [[23], [null]]}}]}}"#
+            );
+            let measured: Measured = serde_json::from_str(&saved).unwrap();
+            assert_eq!(measured.beyond_limits(part).is_empty(), is_other);
+            assert_eq!(table(part, &measured).contains("**≥ 74**"), !is_other);
+        }
     }
 }

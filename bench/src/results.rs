@@ -11,7 +11,7 @@ use std::time::SystemTime;
 
 use crate::http::printed;
 use crate::options::{Options, in_clone};
-use crate::parts::Part;
+use crate::parts::{Limit, Part};
 use crate::peer::Kind;
 use crate::report::{Report, median};
 use crate::runner::Side;
@@ -28,6 +28,8 @@ pub(crate) struct Measured {
     /// The date, and the options that change the figures.
     pub(crate) method: String,
     pub(crate) scale: f64,
+    #[serde(default)]
+    has_other_volume_speed: bool,
     pub(crate) pairs: usize,
     pub(crate) steal_percent: Option<f64>,
     pub(crate) figures: Vec<Figure>,
@@ -81,7 +83,8 @@ impl Measured {
         if sides.iter().any(|side| side.kind != Kind::Ottla) {
             method += &format!(", warm-up: {} s", options.warm_up.as_secs());
         }
-        if part.needs_volume() && options.volume_speed != 1.0 {
+        let has_other_volume_speed = part.needs_volume() && options.volume_speed != 1.0;
+        if has_other_volume_speed {
             method += &format!(", speed of the volume: {}", options.volume_speed);
         }
         method.extend(options.awake.then_some(", idle CPUs kept awake"));
@@ -91,6 +94,7 @@ impl Measured {
             conditions: format!("{} on {}", programs.join(", "), process::machine()?),
             method,
             scale: options.scale,
+            has_other_volume_speed,
             pairs,
             steal_percent: None,
             figures: Vec::new(),
@@ -122,12 +126,20 @@ impl Measured {
         figures.any(|one| one.name.ends_with(" p50, ms") && median(&one.of(side)) > Some(QUEUED_MS))
     }
 
+    /// Returns the part's limits. They are set for the volume's standard speed only.
+    pub(crate) fn limits(&self, part: &Part) -> &'static [(&'static str, Limit)] {
+        match self.has_other_volume_speed {
+            true => &[],
+            false => part.limits,
+        }
+    }
+
     /// Lists the limits that the first side has missed, unless that is not Ottla or the scale is so
     /// small that the run only tries the part. A figure that was not measured counts as missed.
     pub(crate) fn beyond_limits(&self, part: &Part) -> Vec<String> {
         let applies = self.sides[0] == Kind::Ottla.name() && self.scale >= 0.1;
         let samples = |name| self.figure(name).map_or(Vec::new(), |one| one.of(0));
-        let limits = part.limits.iter();
+        let limits = self.limits(part).iter();
         let missed = limits.filter(|(name, limit)| applies && !limit.is_met(&samples(name)));
         let told = missed.map(|(name, limit)| format!("not met: {name} {limit}"));
         told.collect()
