@@ -412,6 +412,18 @@ pub struct Origin {
     /// It is -1 if the producer is not idempotent.
     pub producer_id: i64,
     pub transaction: Option<Commit>,
+    /// From feature level 3. It is `None` if the writer is unknown.
+    #[serde(default)]
+    pub writer: Option<Writer>,
+}
+
+/// The client that sent a batch.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Writer {
+    /// The authenticated principal as in ACLs, such as `User:alice`.
+    pub principal: String,
+    /// The client chooses this name, and nothing verifies it.
+    pub client_id: String,
 }
 
 /// The last record of each key in one partition.

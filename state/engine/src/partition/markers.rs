@@ -219,6 +219,7 @@ pub(super) fn origins(
                 offsets: header.base_offset.0..next,
                 producer_id,
                 transaction: None,
+                writer: None,
             });
             let has_capacity = origins.len() < PAGE_RECORDS_MAX;
             wanted = offsets.iter_from(next).next().filter(|_| has_capacity);
