@@ -77,6 +77,8 @@ impl Level {
     pub const TABLE_HISTORIES: Level = Level(2);
     /// From this level on, `broker.session.timeout.ms` has Kafka's default.
     pub const LONG_SESSIONS: Level = Level(3);
+    /// From this level on, the replicas of a topic with a state window keep each batch's writer.
+    pub const WRITERS: Level = Level(3);
     /// The highest level that this release supports.
     pub const NEWEST: Level = Level(3);
 

@@ -9,6 +9,7 @@ use bytes::{Bytes, BytesMut};
 
 use crate::types::Offset;
 use crate::wire::{Reader, put_varlong};
+use crate::writers::WriterRun;
 
 const VARLONG_BYTES_MAX: usize = 10;
 const SPAN_BYTES_MAX: usize = 3 * VARLONG_BYTES_MAX;
@@ -44,6 +45,8 @@ pub struct AppendTimeMetadata {
     pub compaction: WindowBound,
     pub marker_skew_ms: Option<i64>,
     pub spans: Vec<Span>,
+    /// Only the replicas of a partition share these, so [`AppendTimeMetadata::encode`] omits them.
+    pub writers: Vec<WriterRun>,
 }
 
 /// Information on the records removed from a log that [`AppendTimeMetadata`] does not carry.
@@ -121,6 +124,7 @@ impl AppendTimeMetadata {
             compaction: WindowBound::read(reader)?,
             marker_skew_ms: optional(reader)?,
             spans: read_spans(reader)?,
+            writers: Vec::new(),
         })
     }
 }

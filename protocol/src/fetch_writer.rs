@@ -12,7 +12,7 @@ use crate::fetch_stream::StreamPosition;
 use crate::frame::{Body, FRAME_LEN_BYTES, Piece};
 use crate::header::write_response_header;
 use crate::leader_hint::{put_current_leader, put_endpoints_section};
-use crate::private_tags::{APPEND_TIMES_TAG, REMOVALS_TAG, STREAM_POSITION_TAG};
+use crate::private_tags::{APPEND_TIMES_TAG, REMOVALS_TAG, STREAM_POSITION_TAG, WRITERS_TAG};
 use crate::types::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId};
 use crate::wire::{put_array_len, put_no_tags, put_null_array, put_string, put_unsigned_varint};
 
@@ -64,6 +64,8 @@ pub struct FetchPartitionResponse<'a> {
     pub removals: Option<&'a [u8]>,
     /// Set in a replication stream ([`STREAM_POSITION_TAG`]); from version 12.
     pub stream_position: Option<StreamPosition>,
+    /// The encoded writers of the batches ([`WRITERS_TAG`]); from version 12.
+    pub writers: Option<&'a [u8]>,
 }
 
 impl FetchPartitionResponse<'_> {
@@ -82,6 +84,7 @@ impl FetchPartitionResponse<'_> {
             append_metadata: None,
             removals: None,
             stream_position: None,
+            writers: None,
         }
     }
 }
@@ -257,7 +260,8 @@ impl<B: Body> FetchWriter<B> {
             + u8::from(partition.current_leader.is_some())
             + u8::from(partition.append_metadata.is_some())
             + u8::from(partition.removals.is_some())
-            + u8::from(partition.stream_position.is_some());
+            + u8::from(partition.stream_position.is_some())
+            + u8::from(partition.writers.is_some());
         self.buf.put_u8(count);
         if let Some(diverging) = partition.diverging_epoch {
             put_unsigned_varint(&mut self.buf, 0);
@@ -277,6 +281,9 @@ impl<B: Body> FetchWriter<B> {
         }
         if let Some(position) = partition.stream_position {
             self.put_tag(STREAM_POSITION_TAG, &position.encode());
+        }
+        if let Some(writers) = partition.writers {
+            self.put_tag(WRITERS_TAG, writers);
         }
     }
 

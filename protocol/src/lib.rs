@@ -43,6 +43,7 @@ pub mod tiering;
 pub mod topic_name;
 pub mod types;
 pub mod wire;
+pub mod writers;
 
 pub use batch::{BatchBuilder, BatchError, BatchHeader, Compression, RecordBatch, RecordBatchView};
 pub use error::{DecodeError, EncodeError, ErrorCode};

@@ -57,6 +57,8 @@ private_tags! {
     /// In every partition of a response of a stream, which it thereby confirms: a
     /// [`StreamPosition`](crate::fetch_stream::StreamPosition).
     STREAM_POSITION_TAG: i32 = 10_006 in Fetch, level 2;
+    /// In a partition of the response to a follower: the [writers](crate::writers) of the batches.
+    WRITERS_TAG: i32 = 10_007 in Fetch, level 3;
 
     /// In the request and the response: a query for the lag at committed offsets.
     LAG_TAG: i32 = 10_000 in ListOffsets, level 0;

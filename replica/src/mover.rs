@@ -313,7 +313,7 @@ impl Move<'_> {
         // The copy's next sync reports any failure.
         let _ = scheduler::write_back(Class::Move, copy.take_dirty(u64::MAX), None);
         let timeline = self.partition.timeline()?;
-        copy.inherit(&timeline.append_metadata(&(from..copy.log_end_offset())));
+        copy.inherit(&timeline.replica_metadata(&(from..copy.log_end_offset())));
         copy.timeline().write()?;
         to.space.took(copied);
         Ok(copied)

@@ -91,7 +91,7 @@ pub use reading::{
 };
 pub use retaining::RetentionCheck;
 pub use tiering::{TierView, TieredRead};
-pub use transactions::{Epochs, Guard, TransactionStatus};
+pub use transactions::{AppendCondition, Epochs, Guard, TransactionStatus};
 pub use writing::{Appended, Dirtied, Flush, flush_policy};
 
 /// The reason why a partition operation failed.
@@ -282,6 +282,8 @@ pub struct Partition {
     context: Arc<PartitionContext>,
     /// Whether appends are ordered by key. Cached from `config`, because every append checks it.
     orders_keys: std::sync::atomic::AtomicBool,
+    /// Whether the topic has a state window. Every append asks this without the lock.
+    has_window: std::sync::atomic::AtomicBool,
     tombstone_guard: ArcSwapOption<TombstoneGuard>,
     config: ArcSwap<TopicConfig>,
     /// The delayed consumer fetches. Locked after `inner`, and never held during disk I/O.
@@ -454,6 +456,7 @@ impl Partition {
             hosted: AtomicBool::new(true),
             context: new.context,
             orders_keys: history::is_for_states(&new.config).into(),
+            has_window: (new.config.state_window_ms > 0).into(),
             tombstone_guard: ArcSwapOption::empty(),
             config: ArcSwap::new(new.config),
             fetches: Mutex::default(),
@@ -827,6 +830,8 @@ impl Partition {
         self.config.store(Arc::clone(&topic));
         self.orders_keys
             .store(history::is_for_states(&topic), Ordering::Relaxed);
+        self.has_window
+            .store(topic.state_window_ms > 0, Ordering::Relaxed);
         inner.config = topic;
         let Ok(open) = inner.log_mut() else {
             return FlushDue::No;

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use ottla_controller::version::Level;
 use ottla_protocol::record::RecordLimits;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId, TopicPartition};
+use ottla_protocol::writers::Writer;
 use ottla_replica::cleaner::YieldPolicy;
 use ottla_replica::log_dirs::DiskSpace;
 use ottla_replica::partition::{Isolation, Partition, PartitionError, ReadFrom, Reading};
@@ -243,6 +244,11 @@ impl Replica for Hosted<'_> {
     fn append_times(&self, offsets: &[i64]) -> Result<Vec<Option<i64>>, Refusal> {
         let offsets: Vec<Offset> = offsets.iter().copied().map(Offset).collect();
         self.wait_for(self.states.tier.append_times(self.partition, &offsets))
+    }
+
+    fn writers(&self, offsets: &[i64]) -> Result<Vec<Option<Arc<Writer>>>, Refusal> {
+        let offsets: Vec<Offset> = offsets.iter().copied().map(Offset).collect();
+        self.partition.writers(&offsets).map_err(refusal)
     }
 
     fn directory(&self) -> (Arc<dyn Disk>, String) {

@@ -280,6 +280,7 @@ fn our_response(
                 append_metadata: None,
                 removals: None,
                 stream_position: None,
+                writers: None,
                 preferred_read_replica: BrokerId(partition.replica),
                 diverging_epoch: partition.diverging.map(|(epoch, end)| DivergingEpoch {
                     epoch: LeaderEpoch(epoch),

@@ -8,8 +8,9 @@ use ottla_protocol::batch::{RecordBatch, RecordBatchView};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::fetch_view::Objection;
 use ottla_protocol::messages::fetch_response::PartitionData;
-use ottla_protocol::private_tags::{APPEND_TIMES_TAG, REMOVALS_TAG};
+use ottla_protocol::private_tags::{APPEND_TIMES_TAG, REMOVALS_TAG, WRITERS_TAG};
 use ottla_protocol::types::{LeaderEpoch, Offset};
+use ottla_protocol::writers::decode_runs;
 use ottla_storage::log::{AppendTimeMetadata, Removals};
 
 use super::followed::Followed;
@@ -76,10 +77,16 @@ pub(super) fn take(
     let partition = &followed.partition;
     let append_metadata = data.unknown_tagged_fields.remove(&APPEND_TIMES_TAG);
     let removals = data.unknown_tagged_fields.remove(&REMOVALS_TAG);
+    let mut append_metadata = append_metadata.and_then(|bytes| AppendTimeMetadata::decode(&bytes));
+    if let Some(append_metadata) = &mut append_metadata
+        && let Some(writers) = data.unknown_tagged_fields.remove(&WRITERS_TAG)
+    {
+        append_metadata.writers = decode_runs(&writers).unwrap_or_default();
+    }
     let leader = LeaderOffsets {
         high_watermark: Offset(data.high_watermark),
         log_start_offset: Offset(data.log_start_offset),
-        append_metadata: append_metadata.and_then(|bytes| AppendTimeMetadata::decode(&bytes)),
+        append_metadata,
         removals: removals.and_then(|bytes| Removals::decode(&bytes)),
     };
     let batches = batches(data.records.unwrap_or_default())?;

@@ -13,8 +13,9 @@ use std::time::Duration;
 
 use ottla_protocol::batch::RecordBatch;
 use ottla_protocol::types::{LeaderEpoch, Offset};
+use ottla_protocol::writers::Writer;
 use ottla_storage::log::{
-    AppendTimeMetadata, History, Kept, Log, LogError, NewTimes, Reached, Timeline, WindowBound,
+    AppendTimeMetadata, History, Kept, Log, NewTimes, Reached, Timeline, WindowBound,
 };
 
 use super::{Chore, Inner, Isolation, Partition, PartitionContext, PartitionError};
@@ -122,6 +123,17 @@ impl Partition {
     /// Returns the append times of `offsets`, which must be ascending. Unknown times are `None`.
     pub fn append_times(&self, offsets: &[Offset]) -> Result<Vec<Option<i64>>, PartitionError> {
         Ok(self.timeline()?.append_times(offsets)?)
+    }
+
+    /// Whether the topic has a state window, so that appends should name their writer.
+    #[inline]
+    pub fn keeps_writers(&self) -> bool {
+        self.has_window.load(Ordering::Relaxed)
+    }
+
+    /// Returns the writers of `offsets`, which must be ascending. Unknown writers are `None`.
+    pub fn writers(&self, offsets: &[Offset]) -> Result<Vec<Option<Arc<Writer>>>, PartitionError> {
+        Ok(self.timeline()?.writers(offsets)?)
     }
 
     /// Returns the range of cuts that can be rebuilt. Does no disk I/O.
@@ -251,8 +263,9 @@ impl Partition {
         Ok(self.timeline()?.note_compaction(bound, purged_below)?)
     }
 
-    /// Writes the append times and the state window if they have changed. A failed write is retried
-    /// next time and not reported, because record appends detect a faulty disk.
+    /// Writes the append times, the writers and the state window if they have changed, and removes
+    /// the writers that have left the window. A failed write is retried next time and not reported,
+    /// because record appends detect a faulty disk.
     pub(crate) fn write_history(&self) {
         self.write_history_unless(|_| false);
     }
@@ -269,15 +282,22 @@ impl Partition {
             effects.found_nothing = true;
             let log = inner.log()?;
             let timeline = log.used_timeline().cloned();
-            Ok(timeline.map(|timeline| (timeline, collect(log))))
+            let window_ms = inner.config.state_window_ms;
+            Ok(timeline.map(|timeline| (timeline, collect(log), window_ms)))
         });
-        let written: Result<(), LogError> = match found {
-            Ok(Some((timeline, true))) => timeline.write_bounds(),
-            Ok(Some((timeline, false))) => timeline.write(),
+        let (timeline, is_collected, window_ms) = match found {
+            Ok(Some(found)) => found,
             Err(PartitionError::DiskStalled) => return self.list(Chore::WriteHistory),
             Ok(None) | Err(_) => return,
         };
-        if let Err(error) = written {
+        let written = if is_collected {
+            timeline.write_bounds()
+        } else {
+            timeline.write()
+        };
+        let expired =
+            timeline.expire_writers(self.context.clock.wall_ms().saturating_sub(window_ms));
+        if let Err(error) = written.and(expired) {
             tracing::debug!(partition = ?self, %error, "could not write the append times of a log");
             self.list(Chore::WriteHistory);
         }
@@ -296,6 +316,24 @@ impl Partition {
 }
 
 impl Inner {
+    /// Runs a client's `append`, and records the writer of what it has added to the log.
+    #[inline]
+    pub(super) fn written_by<T>(
+        &mut self,
+        writer: Option<&Arc<Writer>>,
+        append: impl FnOnce(&mut Inner) -> T,
+    ) -> T {
+        let writer = writer.filter(|_| self.config.state_window_ms > 0);
+        let before = writer.and_then(|writer| Some((writer, self.log().ok()?.log_end_offset())));
+        let appended = append(self);
+        if let Some((writer, from)) = before
+            && let Ok(log) = self.log_mut()
+        {
+            log.note_writer(from, writer);
+        }
+        appended
+    }
+
     /// Returns the latest cut. On a new leader, this is the value it will reach once the followers
     /// have fetched.
     fn stable_end(&self) -> Result<Offset, PartitionError> {

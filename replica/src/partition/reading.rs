@@ -246,7 +246,7 @@ impl Partition {
         let work = match work {
             ColdWork::Log(work) => work,
             ColdWork::Times(timeline, offsets, stamp) => {
-                let append_metadata = Some(Box::new(timeline.append_metadata(&offsets)));
+                let append_metadata = Some(Box::new(timeline.replica_metadata(&offsets)));
                 return Warmed {
                     read: Ok(found),
                     append_metadata,
@@ -580,7 +580,7 @@ type Records = (
 /// Returns the append-time metadata for the records up to `end`, if the reader needs it. Does no
 /// disk I/O for an empty range.
 fn append_metadata(log: &Log, from: &ReadFrom, end: Offset) -> Option<Box<AppendTimeMetadata>> {
-    let find = || Box::new(log.timeline().append_metadata(&(from.offset..end)));
+    let find = || Box::new(log.timeline().replica_metadata(&(from.offset..end)));
     from.isolation.needs_append_times().then(find)
 }
 
@@ -599,7 +599,7 @@ fn with_append_times(
 ) -> Result<Records, ColdPart> {
     let timeline = log.timeline();
     let offsets = from..read.next_offset;
-    let resident = || timeline.append_times_resident(&offsets).map(Box::new);
+    let resident = || timeline.replica_metadata_resident(&offsets).map(Box::new);
     match warmed.or_else(resident) {
         Some(append_metadata) => Ok((read, Vec::new(), Some(append_metadata))),
         None => Err(ColdPart {

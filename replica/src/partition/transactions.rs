@@ -5,8 +5,11 @@
 //! time. If a marker of that producer arrives in between, the batch belongs to a transaction that
 //! has ended. Appending it anyway would leave a hanging transaction.
 
+use std::sync::Arc;
+
 use ottla_protocol::batch::{BatchHeader, RecordBatch};
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerId};
+use ottla_protocol::writers::Writer;
 use ottla_storage::log::{Log, Marker, Origin, ProducerEntry};
 
 use super::refused::check_first_sequence;
@@ -81,6 +84,15 @@ impl Guard {
     }
 }
 
+/// What a conditional append requires of the partition.
+#[derive(Clone, Copy, Debug)]
+pub struct AppendCondition {
+    /// The leader epoch in which the log was checked.
+    pub epoch: LeaderEpoch,
+    /// A batch that begins a transaction has a guard.
+    pub guard: Option<Guard>,
+}
+
 impl Partition {
     pub fn transaction_status(
         &self,
@@ -101,34 +113,35 @@ impl Partition {
         })
     }
 
-    /// Like [`Partition::append`], for a batch whose transaction was verified with its coordinator.
+    /// Like [`Partition::append_by`], for a batch whose transaction its coordinator has verified.
     pub fn append_participant(
         &self,
+        writer: Option<&Arc<Writer>>,
         batch: RecordBatch,
         times: Times,
         wait: Option<&mut LazyWait<'_>>,
         guard: Guard,
     ) -> Result<Appended, PartitionError> {
         let header = *batch.header();
-        self.append_from(Origin::Participant, batch, times, wait, |inner| {
+        self.append_from(Origin::Participant, writer, batch, times, wait, |inner| {
             guard.check(inner, &header)
         })
     }
 
-    /// Appends a batch if the leader epoch is still `epoch`, and `check` accepts the log under the
-    /// partition's lock. A batch that begins a transaction has a guard.
+    /// Appends a batch if the condition holds, and `check` accepts the log under the partition's
+    /// lock.
     pub fn append_if(
         &self,
+        writer: Option<&Arc<Writer>>,
         batch: RecordBatch,
         times: Times,
         wait: Option<&mut LazyWait<'_>>,
-        guard: Option<Guard>,
-        epoch: LeaderEpoch,
+        AppendCondition { epoch, guard }: AppendCondition,
         check: impl FnOnce(&Log) -> Result<(), PartitionError>,
     ) -> Result<Appended, PartitionError> {
         let header = *batch.header();
         let origin = guard.map_or(Origin::Client, |_| Origin::Participant);
-        self.append_from(origin, batch, times, wait, |inner| {
+        self.append_from(origin, writer, batch, times, wait, |inner| {
             inner.check_leads()?;
             if inner.state.leader_epoch() != epoch {
                 return Err(PartitionError::NotLeader);

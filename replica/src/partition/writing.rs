@@ -10,6 +10,7 @@ use arc_swap::Guard;
 use ottla_config::{Config, Durability, TopicConfig};
 use ottla_protocol::batch::{BatchHeader, RecordBatch};
 use ottla_protocol::types::{LeaderEpoch, Offset};
+use ottla_protocol::writers::Writer;
 use ottla_storage::journal::{Committed, Journal};
 use ottla_storage::log::{
     AppendAt, AppendError, FlushWork, Log, LogError, Origin, RecordValidator,
@@ -156,24 +157,37 @@ impl Partition {
 
     /// Appends, as leader, one batch that [`Partition::record_validator`] has validated. If the
     /// batch is not committed immediately, `wait` is completed once it is committed or has failed.
+    pub fn append_by(
+        &self,
+        writer: Option<&Arc<Writer>>,
+        batch: RecordBatch,
+        times: Times,
+        wait: Option<&mut LazyWait<'_>>,
+    ) -> Result<Appended, PartitionError> {
+        self.append_from(Origin::Client, writer, batch, times, wait, |_| Ok(()))
+    }
+
+    /// Like [`Partition::append_by`], for an unknown writer.
+    #[cfg(any(test, feature = "testing"))]
     pub fn append(
         &self,
         batch: RecordBatch,
         times: Times,
         wait: Option<&mut LazyWait<'_>>,
     ) -> Result<Appended, PartitionError> {
-        self.append_from(Origin::Client, batch, times, wait, |_| Ok(()))
+        self.append_by(None, batch, times, wait)
     }
 
-    /// Like [`Partition::append`], but only if the log end offset is still `expected`.
+    /// Like [`Partition::append_by`], but only if the log end offset is still `expected`.
     pub fn append_at_end(
         &self,
         expected: Offset,
+        writer: Option<&Arc<Writer>>,
         batch: RecordBatch,
         times: Times,
         wait: Option<&mut LazyWait<'_>>,
     ) -> Result<Appended, PartitionError> {
-        self.append_from(Origin::Client, batch, times, wait, |inner| {
+        self.append_from(Origin::Client, writer, batch, times, wait, |inner| {
             inner.check_leads()?;
             match inner.log()?.log_end_offset() {
                 end if end == expected => Ok(()),
@@ -201,7 +215,7 @@ impl Partition {
 
     /// Appends a batch that the broker itself has produced; see [`Partition::watch_commit`].
     pub fn append_own(&self, batch: RecordBatch, times: Times) -> Result<Appended, PartitionError> {
-        self.append_from(Origin::Coordinator, batch, times, None, |_| Ok(()))
+        self.append_from(Origin::Coordinator, None, batch, times, None, |_| Ok(()))
     }
 
     /// Like [`Partition::append_own`], for a coordinator that was loaded in `epoch`. Fails in a
@@ -219,7 +233,7 @@ impl Partition {
                 Err(PartitionError::NotLeader)
             }
         };
-        self.append_from(Origin::Coordinator, batch, times, None, check)
+        self.append_from(Origin::Coordinator, None, batch, times, None, check)
     }
 
     /// Registers `wait`, to be completed when the commit condition holds or has failed. Returns
@@ -239,6 +253,7 @@ impl Partition {
     pub(super) fn append_from(
         &self,
         origin: Origin,
+        writer: Option<&Arc<Writer>>,
         batch: RecordBatch,
         times: Times,
         wait: Option<&mut LazyWait<'_>>,
@@ -262,7 +277,9 @@ impl Partition {
                 inner.refuse(&header, origin);
                 return Ok(Err(error));
             }
-            Ok(self.append_locked(inner, effects, origin, batch, times, wait))
+            Ok(inner.written_by(writer, |inner| {
+                self.append_locked(inner, effects, origin, batch, times, wait)
+            }))
         });
         appended.unwrap_or_else(|error| {
             self.refused_without_lock([header], origin);
@@ -297,10 +314,11 @@ impl Partition {
         }
     }
 
-    /// Appends several batches of one client in order, like [`Partition::append`], combining them
-    /// into one write where possible.
+    /// Appends several batches of one client in order, like [`Partition::append_by`], combining
+    /// them into one write where possible.
     pub fn append_run(
         &self,
+        writer: Option<&Arc<Writer>>,
         mut batches: Vec<RecordBatch>,
         times: Times,
         waits: &mut [LazyWait<'_>],
@@ -323,13 +341,15 @@ impl Partition {
             if batches.len() > 1 && inner.may_write_ahead(by_all) {
                 inner.write_ahead(&mut batches, origin, times.now_ms);
             }
-            let appended = batches
-                .into_iter()
-                .zip(waits)
-                .map(|(batch, wait)| {
-                    self.append_locked(inner, effects, origin, batch, times, Some(wait))
-                })
-                .collect();
+            let appended = inner.written_by(writer, |inner| {
+                batches
+                    .into_iter()
+                    .zip(waits)
+                    .map(|(batch, wait)| {
+                        self.append_locked(inner, effects, origin, batch, times, Some(wait))
+                    })
+                    .collect()
+            });
             if let Ok(log) = inner.log_mut() {
                 log.end_ahead();
             }

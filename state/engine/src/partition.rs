@@ -21,6 +21,7 @@ mod table;
 use std::sync::Arc;
 
 use ottla_protocol::types::TopicId;
+use ottla_protocol::writers::Writer;
 use ottla_state::Refusal;
 use ottla_state::query::{Answer, Basis, Bounds, CutPoint, Query};
 use ottla_storage::disk::Disk;
@@ -55,6 +56,11 @@ pub trait Replica: Source {
     fn pin(&self, _start: i64) {}
     /// Returns the append times of `offsets`, which must be in ascending order.
     fn append_times(&self, offsets: &[i64]) -> Result<Vec<Option<i64>>, Refusal>;
+    /// Returns the writers of `offsets`, which must be in ascending order. Copies outside the
+    /// cluster know none.
+    fn writers(&self, offsets: &[i64]) -> Result<Vec<Option<Arc<Writer>>>, Refusal> {
+        Ok(vec![None; offsets.len()])
+    }
     fn directory(&self) -> (Arc<dyn Disk>, String);
     /// Fails if the disk has no room for `size_bytes`.
     fn admit(&self, size_bytes: u64) -> Result<(), Refusal>;

@@ -31,6 +31,8 @@ mod shrink;
 mod timeline;
 mod times_file;
 mod window;
+mod writers;
+mod writers_file;
 
 #[cfg(test)]
 mod tests;
@@ -46,11 +48,13 @@ pub(crate) use window::deleted_below;
 pub(super) use window::{close_window, compacted_below, compaction_bound};
 
 /// The files of a log's history, in its folder.
-pub(super) const FILES: [&str; 4] = [
+pub(super) const FILES: [&str; 6] = [
     times_file::NAME,
     window::AFTER_COMPACTION,
     window::AFTER_DELETION,
     local_start::NAME,
+    writers::NAMES[0],
+    writers::NAMES[1],
 ];
 
 /// One replica's history, as needed for reading a topic's state.
@@ -190,6 +194,7 @@ impl Log {
 
     /// Like [`Log::inherit`], for a mirror, whose log start offset may differ from its source's.
     pub fn inherit_times(&mut self, append_metadata: &AppendTimeMetadata) {
+        self.inherit_writers(&append_metadata.writers);
         let mut memory = self.timeline().memory.lock();
         memory.copied(&append_metadata.spans, self.log_end_offset);
         memory.copied_untimed(self.log_end_offset);
@@ -216,6 +221,7 @@ impl Log {
         let has = |name: &str| names.iter().any(|one| one == name);
         let timeline = self.timeline();
         timeline.load_times(has(times_file::NAME), self.log_end_offset, now_ms)?;
+        timeline.load_writers(&has, self.log_end_offset)?;
         // Versions without window files recorded a compaction only some seconds after it.
         let is_older = self.topic_id.created_ms().is_none()
             && !has(times_file::NAME)

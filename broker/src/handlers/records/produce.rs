@@ -21,6 +21,7 @@ use std::time::Instant;
 use arc_swap::Guard;
 use bytes::{Buf, BytesMut};
 use ottla_config::ListenerName;
+use ottla_controller::version::Level;
 use ottla_protocol::batch::{BatchError, BatchHeader, RecordBatch};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::leader_hint::CurrentLeader;
@@ -28,6 +29,7 @@ use ottla_protocol::mirror::MIRROR_ACKS;
 use ottla_protocol::produce_view::{PRODUCE_KEY, ProducePartition, ProduceView};
 use ottla_protocol::produce_writer::{ProducePartitionResponse, ProduceWriter};
 use ottla_protocol::types::Offset;
+use ottla_protocol::writers::Writer;
 use ottla_replica::clock::Times;
 use ottla_replica::flusher::Job;
 use ottla_replica::log_dirs::NoSpace;
@@ -109,6 +111,8 @@ struct Produce {
     acks: i16,
     version: i16,
     sender: Sender,
+    /// It is set only once the request has a partition that keeps its writers.
+    writer: Option<Arc<Writer>>,
     follows_refusal: bool,
     transactional_id: Option<String>,
     expected_end: Option<Offset>,
@@ -234,6 +238,7 @@ fn append_all(
             let outcome = match hosted::partition(&logs, &key, hosted.as_deref(), asked.index) {
                 Ok(partition) => {
                     let batch = records.take(asked, view);
+                    produce.identify_writer(ctx, &partition);
                     produce.take(
                         &partition,
                         asked.index,
@@ -265,6 +270,15 @@ fn sender(ctx: &RequestContext<'_>) -> Sender {
         produce_version: ctx.version,
         known: ctx.client.is_known(),
     }
+}
+
+/// Returns the request's writer, if the cluster's feature level allows replicas to keep it.
+fn writer(ctx: &RequestContext<'_>) -> Option<Arc<Writer>> {
+    if Level::of(&ctx.broker.metadata.image()) < Level::WRITERS {
+        return None;
+    }
+    let identity = ctx.client.identity();
+    Writer::new(&identity.principal.0, ctx.client_id.unwrap_or_default())
 }
 
 /// Splits the batches off the request body, front to back.
@@ -319,6 +333,7 @@ impl Produce {
             acks: view.acks,
             version: ctx.version,
             sender: sender(ctx),
+            writer: None,
             follows_refusal: ctx.client.was_just_turned_away(ctx.now),
             transactional_id: None,
             expected_end: view.expected_end,
@@ -328,6 +343,13 @@ impl Produce {
             partitions: Vec::with_capacity(view.all_partitions().len()),
             id: RequestId::current(),
             trace: Trace::begin(ctx, "produce"),
+        }
+    }
+
+    #[inline]
+    fn identify_writer(&mut self, ctx: &RequestContext<'_>, partition: &Partition) {
+        if partition.keeps_writers() && self.writer.is_none() {
+            self.writer = writer(ctx);
         }
     }
 
@@ -393,10 +415,11 @@ impl Produce {
         wait: &mut LazyWait<'_>,
     ) -> Outcome {
         let commit = (self.acks != 0).then_some(&mut *wait);
+        let writer = self.writer.as_ref();
         let appended = match (validated, self.expected_end) {
             (Err(refused), _) => return self.refused(partition, index, &refused),
-            (Ok(batch), None) => partition.append(batch, times, commit),
-            (Ok(batch), Some(end)) => partition.append_at_end(end, batch, times, commit),
+            (Ok(batch), None) => partition.append_by(writer, batch, times, commit),
+            (Ok(batch), Some(end)) => partition.append_at_end(end, writer, batch, times, commit),
         };
         self.appended(partition, index, appended, wait)
     }

@@ -299,6 +299,7 @@ fn a_follower_writes_nothing_of_what_it_refuses() {
     let before = disk.operations();
     let run = vec![batch(b"one"), batch(b"two")];
     let refused = follower.append_run(
+        None,
         run,
         Times {
             now: Instant::now(),

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use ottla_protocol::batch::CheckedBatch;
-use ottla_state::query::{Basis, Commit, Ending, MARKER_SPREAD_MS, Origin, PAGE_RECORDS_MAX};
+use ottla_state::query::{
+    Basis, Commit, Ending, MARKER_SPREAD_MS, Origin, PAGE_RECORDS_MAX, Writer,
+};
 use ottla_state::{Offsets, Refusal};
 use ottla_storage::log::ended_transaction;
 
@@ -15,6 +17,9 @@ const ENDINGS_MAX: usize = 500_000;
 /// A search without append times stops after this many consecutive non-transactional batches. This
 /// bounds it when a record's timestamp is far in the future.
 const PLAIN_BATCHES_MAX: usize = 1_000;
+/// The approximate limit on the writers' names in a page of origins. It is checked after each step.
+const PAGE_NAME_BYTES_MAX: usize = 1 << 20;
+const WRITERS_STEP_COUNT: usize = 1 << 10;
 
 /// Visits the batches that were appended within `times_ms`. If append times are unknown, it
 /// continues until it finds a later marker or the transactional batches stop.
@@ -183,7 +188,7 @@ pub(super) fn times_in_states(
     Ok(times)
 }
 
-/// Returns the producers and the transactions of the first batches that have these records.
+/// Returns the origins of the first batches that have these records.
 pub(super) fn origins(
     replica: &dyn Replica,
     basis: &Basis,
@@ -230,5 +235,29 @@ pub(super) fn origins(
             Some(next).filter(|next| *next < basis.end)
         })
     })?;
+    add_writers(replica, &mut origins)?;
     Ok(origins)
+}
+
+/// Adds the writers, and ends the page where their names exceed [`PAGE_NAME_BYTES_MAX`].
+fn add_writers(replica: &dyn Replica, origins: &mut Vec<Origin>) -> Result<(), Refusal> {
+    let mut name_bytes = 0;
+    let mut count = 0;
+    for chunk in origins.chunks_mut(WRITERS_STEP_COUNT) {
+        if name_bytes > PAGE_NAME_BYTES_MAX {
+            break;
+        }
+        let offsets = Vec::from_iter(chunk.iter().map(|origin| origin.offsets.start));
+        for (origin, writer) in chunk.iter_mut().zip(replica.writers(&offsets)?) {
+            let Some(writer) = writer else { continue };
+            name_bytes += writer.principal().len() + writer.client_id().len();
+            origin.writer = Some(Writer {
+                principal: writer.principal().to_owned(),
+                client_id: writer.client_id().to_owned(),
+            });
+        }
+        count += chunk.len();
+    }
+    origins.truncate(count);
+    Ok(())
 }

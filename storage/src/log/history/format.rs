@@ -9,7 +9,7 @@ use ottla_protocol::wire::Reader;
 /// The page size. No frame crosses a page boundary, so a reader can start at any page.
 pub(super) const PAGE_BYTES: u64 = 1 << 10;
 /// The size of a frame's header: a length and a CRC.
-const FRAME_HEAD_BYTES: usize = 6;
+pub(super) const FRAME_HEAD_BYTES: usize = 6;
 
 /// The data that one write added to a page.
 pub(super) struct Frame {
@@ -46,13 +46,13 @@ pub(super) fn decode_bounds(bytes: &[u8]) -> Option<(WindowBound, Vec<WindowBoun
     Some((bound, more().unwrap_or_default()))
 }
 
-fn put_frame(out: &mut BytesMut, body: &[u8]) {
+pub(super) fn put_frame(out: &mut BytesMut, body: &[u8]) {
     out.put_u16(body.len() as u16);
     out.put_u32(crc32c::crc32c(body));
     out.put_slice(body);
 }
 
-fn frame_body<'a>(reader: &mut Reader<'a>) -> Option<Reader<'a>> {
+pub(super) fn frame_body<'a>(reader: &mut Reader<'a>) -> Option<Reader<'a>> {
     let len = usize::try_from(reader.i16().ok()?).ok()?;
     checked(reader, len)
 }

@@ -18,6 +18,7 @@ use super::expired::Pin;
 use super::format::PAGE_BYTES;
 use super::times_file::{NAME, TimesFile};
 use super::window::AFTER_DELETION;
+use super::writers::{RecentWriters, WriterFiles};
 use crate::disk::{Disk, DiskFile, open_or_create};
 use crate::log::error::{AtPath, LogError};
 use crate::log::unsynced::Barrier;
@@ -69,6 +70,7 @@ pub(super) struct Files {
     pub(super) cleaned_to: Offset,
     /// The number of leading pages of the append times file that have no times left to drop.
     pub(super) thin_pages: u64,
+    pub(super) writers: Option<Box<WriterFiles>>,
 }
 
 /// The files of a timeline that were written and still need a sync.
@@ -124,6 +126,7 @@ pub(super) struct Memory {
     pub(super) cleaned_to: Offset,
     /// The offset below which the file has been checked for unneeded times.
     pub(super) shrunk_to: Offset,
+    pub(super) writers: Option<Box<RecentWriters>>,
     pub(super) is_gone: bool,
 }
 
@@ -244,6 +247,7 @@ impl Memory {
             },
             marker_skew_ms: self.marker_skew_ms,
             spans: spans[..spans.partition_point(|span| span.from < offsets.end)].to_vec(),
+            writers: Vec::new(),
         }
     }
 }
@@ -290,7 +294,11 @@ impl Timeline {
     }
 
     pub(in crate::log) fn release(&self) {
-        self.memory.lock().forget_written(0);
+        let mut memory = self.memory.lock();
+        memory.forget_written(0);
+        if let Some(writers) = &mut memory.writers {
+            writers.forget_written(0);
+        }
     }
 
     pub(super) fn with_files<T>(
@@ -351,9 +359,10 @@ impl Timeline {
         Ok(())
     }
 
-    /// Durably truncates the times of offsets at or above `end`.
+    /// Durably truncates the times and the writers of offsets at or above `end`.
     pub(in crate::log) fn truncate(&self, end: Offset) -> Result<(), LogError> {
         self.with_files(|files| {
+            self.truncate_writers(files, end)?;
             let memory = self.memory.lock();
             let has_collected = memory.collected > memory.written;
             drop(memory);
@@ -423,10 +432,12 @@ impl Timeline {
         Ok(())
     }
 
-    /// Whether more append times are waiting for [`Timeline::write`] than a leader produces in a
-    /// few seconds.
+    /// Whether more append times or writers are waiting for [`Timeline::write`] than a leader
+    /// produces in a few seconds.
     pub fn is_crowded(&self) -> bool {
-        self.memory.lock().unwritten() >= UNWRITTEN_MAX / 16
+        let memory = self.memory.lock();
+        memory.unwritten() >= UNWRITTEN_MAX / 16
+            || memory.writers.as_ref().is_some_and(|it| it.is_crowded())
     }
 
     /// Whether there are append times that the log's own file lacks.
@@ -444,9 +455,12 @@ impl Timeline {
         self.with_files(|files| self.write_files(files, true))
     }
 
-    /// Like [`Timeline::write`], but only for the window.
+    /// Like [`Timeline::write`], but only for the window and the writers.
     pub fn write_bounds(&self) -> Result<(), LogError> {
-        self.with_files(|files| self.write_window(files, false))
+        self.with_files(|files| {
+            self.write_window(files, false)?;
+            self.write_writers(files)
+        })
     }
 
     /// Writes new data, and returns what the caller must sync.
@@ -475,6 +489,10 @@ impl Timeline {
         if let Some(file) = self.write_times(files, syncs)?.filter(|_| syncs) {
             file.sync_data()?;
             files.times_unsynced = false;
+        }
+        self.write_writers(files)?;
+        if syncs {
+            self.sync_writers(files)?;
         }
         Ok(())
     }
@@ -579,7 +597,10 @@ impl Timeline {
     }
 
     /// Returns the append-time metadata for these offsets, if it is in memory.
-    pub fn append_times_resident(&self, offsets: &Range<Offset>) -> Option<AppendTimeMetadata> {
+    pub(super) fn append_times_resident(
+        &self,
+        offsets: &Range<Offset>,
+    ) -> Option<AppendTimeMetadata> {
         let memory = self.memory.lock();
         (offsets.is_empty() || memory.before.end <= offsets.start)
             .then(|| memory.append_metadata(offsets, &memory.recent))

@@ -12,6 +12,7 @@ use ottla_protocol::fetch_writer::{
     PartitionOffsets,
 };
 use ottla_protocol::leader_hint::CurrentLeader;
+use ottla_protocol::writers::encode_runs;
 use ottla_replica::partition::PartitionRead;
 use ottla_storage::disk::RecordData;
 use ottla_storage::log;
@@ -190,7 +191,12 @@ impl Writer {
                 self.count(target, &read);
                 let aborted: Vec<AbortedTransaction> = read.aborted.iter().map(aborted).collect();
                 let append_metadata = read.append_metadata.as_ref().map(|it| it.encode());
+                let writers = read.append_metadata.as_ref().and_then(|it| {
+                    let is_sent = !it.writers.is_empty() && self.is_follower;
+                    is_sent.then(|| encode_runs(&it.writers, read.size_bytes))
+                });
                 let response = FetchPartitionResponse {
+                    writers: writers.as_deref(),
                     append_metadata: append_metadata.as_deref(),
                     removals: read.removals.as_deref().map(|bytes| &bytes[..]),
                     ..self.read_response(target, &read, &aborted)

@@ -52,6 +52,7 @@ impl ProduceCoalescer {
             return Err(body);
         };
         let mut produce = Produce::new(ctx, &view);
+        produce.identify_writer(ctx, &partition);
         produce.topics.push((key, 1));
         let index = asked.index;
         let timeout_ms = view.timeout_ms;
@@ -90,7 +91,7 @@ impl ProduceCoalescer {
         if self
             .run
             .last()
-            .is_some_and(|last| !last.has_same_partition(&single))
+            .is_some_and(|last| !last.can_precede(&single))
         {
             self.append(signal);
         }
@@ -121,14 +122,19 @@ impl ProduceCoalescer {
         {
             let mut wait = wait(&only);
             let (request, batch) = only.split();
-            let appended = partition.append(batch, times, Some(&mut wait));
+            let (produce, ..) = &request;
+            let appended =
+                partition.append_by(produce.writer.as_ref(), batch, times, Some(&mut wait));
             finish(request, appended, wait);
             return;
         }
         let run = std::mem::take(&mut self.run);
         let mut waits: Vec<_> = run.iter().map(wait).collect();
         let (requests, batches): (Vec<_>, Vec<_>) = run.into_iter().map(Single::split).unzip();
-        let appended = partition.append_run(batches, times, &mut waits);
+        let writer = requests
+            .first()
+            .and_then(|(first, ..)| first.writer.as_ref());
+        let appended = partition.append_run(writer, batches, times, &mut waits);
         for ((request, appended), wait) in requests.into_iter().zip(appended).zip(waits) {
             finish(request, appended, wait);
         }
@@ -176,9 +182,10 @@ fn simple(
 }
 
 impl Single {
-    /// Whether both requests are for the same partition, so that they can be appended together.
-    fn has_same_partition(&self, next: &Single) -> bool {
-        Arc::ptr_eq(&self.partition, &next.partition)
+    /// Whether both requests are for the same partition and from the same writer, so that they can
+    /// be appended together. Each request of a connection may have another client id.
+    fn can_precede(&self, next: &Single) -> bool {
+        Arc::ptr_eq(&self.partition, &next.partition) && self.produce.writer == next.produce.writer
     }
 
     fn split(self) -> ((Produce, i32, i32), RecordBatch) {

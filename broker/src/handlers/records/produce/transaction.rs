@@ -133,7 +133,9 @@ impl Produce {
         wait: &mut LazyWait<'_>,
     ) -> Outcome {
         let commit = (self.acks != 0).then_some(&mut *wait);
-        let appended = partition.append_participant(batch, times, commit, self.guard(txn_start));
+        let guard = self.guard(txn_start);
+        let appended =
+            partition.append_participant(self.writer.as_ref(), batch, times, commit, guard);
         self.appended(partition, index, appended, wait)
     }
 }

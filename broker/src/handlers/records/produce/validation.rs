@@ -17,7 +17,7 @@ use std::time::Instant;
 use ottla_protocol::batch::RecordBatch;
 use ottla_protocol::error::ErrorCode;
 use ottla_replica::clock::{Times, deadline_after_ms};
-use ottla_replica::partition::{Partition, PartitionError};
+use ottla_replica::partition::{AppendCondition, Partition, PartitionError};
 use ottla_replica::purgatory::{LOOK_AGAIN, LazyWait, ProduceWait, Waiter};
 use ottla_state::Seen;
 use ottla_storage::log::RecordValidator;
@@ -284,9 +284,15 @@ impl ParkedProduce {
                 (Some(Ok(batch)), _, Some(keys)) => {
                     let commit = (produce.acks != 0).then_some(&mut *wait);
                     let guard = txn_start.map(|txn_start| produce.guard(txn_start));
-                    let epoch = keys.epoch;
-                    let appended = partition
-                        .append_if(batch, times, commit, guard, epoch, |log| keys.finish(log));
+                    let condition = AppendCondition {
+                        epoch: keys.epoch,
+                        guard,
+                    };
+                    let writer = produce.writer.as_ref();
+                    let appended =
+                        partition.append_if(writer, batch, times, commit, condition, |log| {
+                            keys.finish(log)
+                        });
                     produce.appended(partition, index, appended, wait)
                 }
                 (Some(Ok(batch)), Some(txn_start), None) => {
