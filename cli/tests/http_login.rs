@@ -23,6 +23,12 @@ fn http_takes_only_the_logins_that_a_kafka_listener_would() {
     run(include_str!("http_offers.sh"), false);
 }
 
+#[test]
+fn a_record_names_the_user_of_its_sasl_or_http_login() {
+    require!(CURL);
+    run(include_str!("writer_logins.sh"), false);
+}
+
 fn run(script: &str, has_browser: bool) {
     let folder = tempfile::tempdir().unwrap();
     let output = Command::new("timeout")

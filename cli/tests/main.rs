@@ -47,6 +47,7 @@ mod transactions;
 mod tree;
 mod undo;
 mod write_gate;
+mod writers;
 
 const OTTLA: &str = env!("CARGO_BIN_EXE_ottla");
 

@@ -2,6 +2,7 @@
 //! command line. A state may have many millions of records, so writing a line does not allocate.
 
 use ottla_protocol::record::RecordRef;
+use ottla_state::query::Writer;
 use ottla_state::topic::{Change, Entry};
 use serde::Serialize;
 use serde_json::Value;
@@ -19,6 +20,8 @@ pub struct Row<'a, H> {
     pub timestamp_ms: i64,
     /// Only in a history: the earliest time whose cut includes this record.
     pub since_ms: Option<i64>,
+    /// Only in a history: the record's writer, if it is known.
+    pub writer: Option<Option<&'a Writer>>,
     pub key: &'a [u8],
     pub value: Option<&'a [u8]>,
     pub headers: H,
@@ -31,6 +34,7 @@ pub fn of_page<'a>(partition: i32, record: &RecordRef<'a>) -> Row<'a, impl Heade
         offset: record.offset.0,
         timestamp_ms: record.timestamp,
         since_ms: None,
+        writer: None,
         key: record.key().unwrap_or_default(),
         value: record.value(),
         headers: record.headers(),
@@ -46,6 +50,7 @@ pub fn of_entry(entry: &Entry) -> Row<'_, impl Headers<'_>> {
         offset: record.offset.0,
         timestamp_ms: record.timestamp,
         since_ms: None,
+        writer: None,
         key: record.key.as_deref().unwrap_or_default(),
         value: record.value.as_deref(),
         headers: headers.map(|(key, value)| (&key[..], value.as_deref())),
@@ -53,9 +58,14 @@ pub fn of_entry(entry: &Entry) -> Row<'_, impl Headers<'_>> {
     }
 }
 
-pub fn of_history((entry, since_ms): &(Entry, Option<i64>)) -> Row<'_, impl Headers<'_>> {
+pub fn of_history<'a>(
+    entry: &'a Entry,
+    since_ms: Option<i64>,
+    writer: Option<&'a Writer>,
+) -> Row<'a, impl Headers<'a>> {
     Row {
-        since_ms: *since_ms,
+        since_ms,
+        writer: Some(writer),
         ..of_entry(entry)
     }
 }
@@ -87,6 +97,12 @@ impl<'a, H: Headers<'a>> Row<'a, H> {
         if let Some(since_ms) = self.since_ms {
             into.extend_from_slice(b",\"since\":");
             put_json(&since_ms, into);
+        }
+        if let Some(writer) = self.writer {
+            into.extend_from_slice(b",\"user\":");
+            put_json(&writer.map(|it| &it.principal), into);
+            into.extend_from_slice(b",\"client_id\":");
+            put_json(&writer.map(|it| &it.client_id), into);
         }
         into.extend_from_slice(b"}\n");
     }

@@ -22,6 +22,7 @@ mod sqlite;
 mod undo;
 mod upkeep;
 mod view;
+mod writers;
 
 use clap::{Args, Subcommand};
 use ottla_admin::corrections::Transaction;
@@ -45,6 +46,9 @@ pub(crate) enum StateCommand {
     History(read::HistoryArgs),
     /// Show, for each field of one key, the record that last changed it
     Blame(blame::BlameArgs),
+    /// Show which users and clients wrote in a period, and how many keys and which fields each
+    /// changed
+    Writers(writers::WritersArgs),
     /// Show which keys were added, changed and removed between two points in time; JSON values are
     /// compared field by field
     Diff(diff::DiffArgs),
@@ -141,6 +145,7 @@ pub(crate) fn run(command: &StateCommand, client: &ClientArgs) -> Outcome {
         StateCommand::Dump(args) => read::dump(args, client),
         StateCommand::History(args) => read::history(args, client),
         StateCommand::Blame(args) => blame::run(args, client),
+        StateCommand::Writers(args) => writers::run(args, client),
         StateCommand::Undo(args) => undo::run(args, client),
         StateCommand::Diff(args) => diff::run(args, client),
         StateCommand::Revert(args) => revert::run(args, client),

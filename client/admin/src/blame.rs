@@ -9,11 +9,13 @@ use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::record::Text;
 use ottla_client::record::brief::quoted;
 use ottla_client::value_codec::ValueCodec;
-use ottla_state::topic::ResolvedCut;
+use ottla_state::query::Writer;
+use ottla_state::topic::{Entry, ResolvedCut};
 use ottla_state::{Brokers, Offsets};
 use serde_json::{Value, json};
 
 use crate::json::{is_same, leaves};
+use crate::json_memory::field_memory_bytes;
 use crate::transactions;
 use crate::version::{ORIGINS_LEVEL, Version};
 
@@ -41,6 +43,8 @@ pub struct Blamed {
     pub producer_id: Option<i64>,
     /// It is known while the coordinator remembers the id, and the user may describe it.
     pub transactional_id: Option<String>,
+    /// It is `None` if the brokers have not kept it.
+    pub writer: Option<Rc<Writer>>,
     /// False if records before the write are gone, and one of those may have made the change.
     pub is_exact: bool,
 }
@@ -60,6 +64,8 @@ impl Blamed {
             "transactional_id": self.transactional_id,
             "headers": Vec::from_iter(headers),
             "exact": self.is_exact,
+            "user": self.writer.as_ref().map(|it| &it.principal),
+            "client_id": self.writer.as_ref().map(|it| &it.client_id),
         })
     }
 }
@@ -78,6 +84,10 @@ pub fn blame(
     let mut number = 0;
     while let Some((entry, since_ms)) = history.next(brokers)? {
         let Version { entry, json, .. } = Version::of(entry, &cut.topic, codec)?;
+        // Half of the memory is left for the pages of records and for the result.
+        if field_memory_bytes(json.as_deref()) > brokers.memory_bytes() / 2 {
+            return Err(too_many_fields(&entry));
+        }
         // Copies do not keep the whole record in memory.
         let copy = Bytes::copy_from_slice;
         let headers = entry.record.headers.iter();
@@ -124,6 +134,7 @@ pub fn blame(
         write,
         producer_id: None,
         transactional_id: None,
+        writer: None,
     }));
     all.sort_by(|one, other| one.field.cmp(&other.field));
     let level = cluster.as_mut().map(|it| it.feature_level()).transpose()?;
@@ -131,6 +142,13 @@ pub fn blame(
         add_producers(brokers, cluster, cut, &mut all)?;
     }
     Ok(all)
+}
+
+fn too_many_fields(entry: &Entry) -> Error {
+    let key = quoted(entry.record.key.as_deref().unwrap_or_default());
+    let what = format!("a value of key {key} has too many fields for the broker's memory");
+    Error::new(Reason::KeyTooLarge, ErrorKind::InvalidInput, what)
+        .hint("run `ottla state blame`, which uses the memory of its own machine")
 }
 
 #[derive(Default)]
@@ -190,20 +208,24 @@ fn add_producers(
         offsets[write.partition as usize].insert(write.offset);
     }
     let mut origins = BTreeMap::new();
-    cut.origins(brokers, &offsets, |partition, origin| {
-        origins.insert((partition as i32, origin.offsets.start), origin);
+    cut.origins(brokers, &offsets, |partition, mut origin| {
+        let writer = origin.writer.take().map(Rc::new);
+        origins.insert((partition as i32, origin.offsets.start), (origin, writer));
     })?;
     let mut names = BTreeMap::new();
     // The names are an addition, so a coordinator that is down does not fail the command.
     if let Some(cluster) = cluster
-        && origins.values().any(|origin| origin.transaction.is_some())
+        && origins
+            .values()
+            .any(|(origin, _)| origin.transaction.is_some())
     {
         let listed = transactions::list(cluster, &[]).unwrap_or_default();
         names.extend(listed.into_iter().map(|(name, id, ..)| (id, name)));
     }
     for one in all {
         let position = (one.write.partition, one.write.offset);
-        if let Some((_, origin)) = origins.range(..=position).next_back() {
+        if let Some((_, (origin, writer))) = origins.range(..=position).next_back() {
+            one.writer.clone_from(writer);
             one.producer_id = Some(origin.producer_id).filter(|id| *id >= 0);
             let name = origin.transaction.and_then(|it| names.get(&it.producer_id));
             one.transactional_id = name.cloned();

@@ -4,10 +4,13 @@ use bytes::Bytes;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::record::brief::quoted;
 use ottla_client::value_codec::{Fields, ValueCodec};
+use ottla_protocol::record::Record;
 use ottla_state::topic::{Entry, RecordPosition};
 
 /// The feature level from which brokers name the producers of records, and check keys in an append.
 pub(crate) const ORIGINS_LEVEL: i16 = 2;
+/// The feature level from which brokers keep the writers of records.
+pub(crate) const WRITERS_LEVEL: i16 = ottla_controller::version::Level::WRITERS.0;
 
 pub(crate) struct Version {
     pub(crate) entry: Entry,
@@ -51,15 +54,18 @@ impl Version {
 
     /// Returns the approximate size in memory.
     pub(crate) fn size_bytes(&self) -> usize {
-        let record = &self.entry.record;
-        let len = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
-        let headers = record.headers.iter();
-        let headers = headers.map(|one| size_of_val(one) + one.0.len() + len(&one.1));
         let decoded = if self.has_schema { len(&self.json) } else { 0 };
-        size_of::<Version>()
-            + len(&record.key)
-            + len(&record.value)
-            + decoded
-            + headers.sum::<usize>()
+        size_of::<Version>() + record_bytes(&self.entry.record) + decoded
     }
+}
+
+/// Returns the approximate memory that a record's key, value and headers take.
+pub(crate) fn record_bytes(record: &Record) -> usize {
+    let headers = record.headers.iter();
+    let headers = headers.map(|one| size_of_val(one) + one.0.len() + len(&one.1));
+    len(&record.key) + len(&record.value) + headers.sum::<usize>()
+}
+
+fn len(bytes: &Option<Bytes>) -> usize {
+    bytes.as_ref().map_or(0, Bytes::len)
 }

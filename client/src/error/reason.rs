@@ -74,6 +74,7 @@ reasons! {
     TransactionOpen = "E1729",
     KeyWrittenSincePlan = "E1760",
     PlanChanged = "E1761",
+    KeyTooLarge = "E1770",
     // Mirrors.
     SourceBatchCorrupt = "E2001",
     SourceFormatTooOld = "E2002",

@@ -68,6 +68,12 @@ pub(crate) struct Message<'a> {
     #[serde(rename = "since")]
     #[schemars(description = "Ignored.")]
     _since: Option<i64>,
+    #[serde(rename = "user")]
+    #[schemars(description = "Ignored.")]
+    _user: Option<String>,
+    #[serde(rename = "client_id")]
+    #[schemars(description = "Ignored.")]
+    _client_id: Option<String>,
     #[serde(rename = "delivery_count")]
     #[schemars(description = "Ignored.")]
     _delivery_count: Option<i64>,

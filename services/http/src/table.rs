@@ -175,17 +175,22 @@ pub(crate) const ROUTES: &[Route] = &[
     route("GET", "/state/{topic}/keys/{key}/history", || get(state::history))
         .help(
             "The records of one key up to a cut, oldest first. A tombstone has the value `null`. \
-             `since` is the earliest time at which the state contains the record.",
+             `since` is the earliest time at which the state contains the record. `user` and \
+             `client_id` name its writer, and are `null` if that is unknown.",
         )
         .query::<state::params::OfKey>("")
         .answers(ANSWERS_AT_A_CUT)
         .media(&[records::NDJSON])
-        .prints(r#"{"partition":0,"offset":0,..."value":"paid","headers":[],"since":...}"#),
+        .prints(r#"{"partition":0,"offset":0,..."value":"paid","headers":[],"since":...,"client_id":...}"#),
     route("GET", "/state/{topic}/keys/{key}/blame", || get(state::blame::blame))
         .help("For each field of one key's value, the record that last changed it.")
         .query::<state::blame::Asked>("")
         .answers(ANSWERS_AT_A_CUT)
         .result::<state::blame::Blame>(r#"{"at":"...","fields":[{..."value":"paid"...}"#),
+    route("GET", "/state/{topic}/writers", || get(state::writers::writers))
+        .help("The users and client ids that wrote in a period, with the keys and fields they changed.")
+        .query::<state::writers::Period>("from=0:0,1:0,2:0")
+        .result::<state::writers::Writers>(r#"{..."writers":[{..."writes":1,"keys":1,...}],...}"#),
     route("GET", "/state/{topic}/diff", || get(state::diff))
         .help("The keys that were `added`, `changed` or `removed` between two cuts, with values.")
         .query::<state::params::Between>("from=0:0,1:0,2:0&to=latest")

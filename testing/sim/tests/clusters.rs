@@ -251,6 +251,7 @@ fn a_state_at_any_cut_equals_a_plain_replay_or_is_refused_rightly() {
         ("rounds of compaction", 300),
         ("snapshots", 200),
         ("changes of leaders", 50),
+        ("writers on followers", 100_000),
     ];
     assert!(
         wanted

@@ -12,7 +12,7 @@ use ottla_schema::Format;
 use ottla_schema::typed::{Datum, Member, Primitive, Reader, Shape};
 use serde_json::value::RawValue;
 
-use super::structured::{InputArgs, is_field};
+use super::structured::{InputArgs, is_field, is_field_of_history};
 use crate::output::notice;
 
 type Cells = [Option<String>];
@@ -73,7 +73,9 @@ impl<'a> Columns<'a> {
             ));
         }
         let is_used = |name: &str| {
-            is_field(&name.to_lowercase()) || named.iter().any(|it| it.eq_ignore_ascii_case(name))
+            is_field(&name.to_lowercase())
+                || (has("since") && is_field_of_history(name))
+                || named.iter().any(|it| it.eq_ignore_ascii_case(name))
         };
         let others = Vec::from_iter(names.iter().filter(|name| !is_used(name)));
         let is_export = has("headers") || (has("partition") && has("offset"));

@@ -10,7 +10,7 @@ use rusqlite::types::ValueRef;
 use rusqlite::{Connection, OpenFlags};
 use tempfile::NamedTempFile;
 
-use super::structured::{Form, InputArgs, Read, is_field, refuse_other_output};
+use super::structured::{Form, InputArgs, Read, is_field_of_history, refuse_other_output};
 use crate::fault::{Exit, Fault, Outcome};
 use crate::output::notice;
 
@@ -50,7 +50,7 @@ pub(super) fn read_sqlite(args: &InputArgs, mut take: impl FnMut(Read) -> Outcom
     if find("key").and_then(|_| find("value")).is_none() {
         return Err(not_read("the table lacks the column \"key\" or \"value\""));
     }
-    let others = Vec::from_iter(names.iter().filter(|name| !is_field(name)));
+    let others = Vec::from_iter(names.iter().filter(|name| !is_field_of_history(name)));
     if !others.is_empty() {
         notice!("warning: the columns {others:?} are not imported");
     }

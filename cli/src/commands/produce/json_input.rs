@@ -7,7 +7,7 @@ use ottla_client::record::from_json::Content;
 use serde_json::value::RawValue;
 
 use super::input::{LINE_SIZE_BYTES_MAX, Line};
-use super::structured::{InputArgs, Read, is_field};
+use super::structured::{InputArgs, Read, is_field, is_field_of_history};
 
 const UNCLOSED: &str = "the JSON object is not closed";
 
@@ -96,7 +96,9 @@ impl<'a> JsonInput<'a> {
     fn record(&self) -> Result<Record, String> {
         let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(&self.object)
             .map_err(|why| format!("the object is not valid JSON ({why})"))?;
-        if let Some(name) = fields.keys().find(|name| !is_field(name)) {
+        let is_export = fields.contains_key("offset");
+        let is_known = |name| is_field(name) || (is_export && is_field_of_history(name));
+        if let Some(name) = fields.keys().find(|name| !is_known(name)) {
             return Err(format!(
                 "unknown record field {name:?}; without --input, each line is produced as a value"
             ));

@@ -76,6 +76,11 @@ fn separator(text: &str) -> Result<u8, &'static str> {
 /// The number of a record's first line, and the record or its parse error.
 pub(super) type Read = (u64, Result<Record, String>);
 
+/// Whether `state history` writes this field. Other input may have a column of that name as data.
+pub(super) fn is_field_of_history(name: &str) -> bool {
+    is_field(name) || ["user", "client_id"].contains(&name)
+}
+
 pub(super) fn is_field(name: &str) -> bool {
     FIELDS.contains(&name) || SCHEMA_COLUMNS.contains(&name)
 }

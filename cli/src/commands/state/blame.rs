@@ -7,6 +7,7 @@ use ottla_state::time_text;
 use super::printer::{Printer, listed};
 use super::read::{KeyArgs, slices};
 use super::select::FieldArgs;
+use super::writers::{WRITER_COLUMNS, print_unknown, writer_cells};
 use crate::arguments::ClientArgs;
 use crate::fault::Outcome;
 use crate::output::{OutputFormat, log_notice};
@@ -34,7 +35,7 @@ pub(super) fn run(args: &BlameArgs, client: &ClientArgs) -> Outcome {
         "producer",
         "headers",
     ];
-    let mut printer = Printer::new(client.output, &names);
+    let mut printer = Printer::new(client.output, &[&names[..], &WRITER_COLUMNS].concat());
     for one in &all {
         print(one, &mut printer, client.output)?;
     }
@@ -42,6 +43,8 @@ pub(super) fn run(args: &BlameArgs, client: &ClientArgs) -> Outcome {
     if all.iter().any(|one| !one.is_exact) {
         log_notice("earlier records have been removed, so some fields may have changed earlier");
     }
+    let unknown = all.iter().filter(|one| one.writer.is_none());
+    print_unknown(unknown.count() as u64, "field");
     Ok(())
 }
 
@@ -68,5 +71,6 @@ fn print(one: &Blamed, printer: &mut Printer, output: OutputFormat) -> Outcome {
         one.value.as_deref().or(deleted),
     ];
     cells.extend(texts.iter().map(|text| text.as_deref().map(str::as_bytes)));
+    cells.extend(writer_cells(one.writer.as_deref()));
     printer.line(&one.to_json(), &cells)
 }

@@ -14,6 +14,7 @@ use serde::Serialize;
 
 use super::columns::Columns;
 use super::session::clear_progress;
+use super::writers::{WRITER_COLUMNS, writer_cells};
 use crate::fault::Outcome;
 use crate::output::{OutputFormat, lost};
 
@@ -49,6 +50,7 @@ impl Printer {
         names.extend(has_since.then_some("since"));
         let has_schema_columns = is_decoded && format == OutputFormat::Csv;
         names.extend(SCHEMA_COLUMNS.iter().filter(|_| has_schema_columns));
+        names.extend(WRITER_COLUMNS.iter().filter(|_| has_since));
         Printer {
             has_since,
             has_schema_columns,
@@ -97,6 +99,10 @@ impl Printer {
                 if self.has_schema_columns {
                     csv::extend_line(&schema_cells(row.shown()), &mut self.text);
                 }
+                if let Some(writer) = row.writer {
+                    let cells = writer_cells(writer).map(|cell| cell.map(Vec::from));
+                    csv::extend_line(&cells, &mut self.text);
+                }
             }
             OutputFormat::Table => {
                 let [key, value] = row.shown().map(Shown::text);
@@ -112,6 +118,8 @@ impl Printer {
                     self.has_since
                         .then(|| show_time(row.since_ms.unwrap_or(-1))),
                 );
+                let writer = row.writer.into_iter().flat_map(writer_cells);
+                cells.extend(writer.map(|cell| brief(cell.unwrap_or(b"-"))));
                 self.columns.row(cells, &mut self.text);
             }
         }

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use clap::Args;
+use ottla_admin::history::KeyHistory;
 use ottla_admin::selection::Selection;
 use ottla_client::row::{self, Headers, Row};
 use ottla_registry::codec::Decoder;
@@ -17,6 +18,7 @@ use super::export::{Export, Target, TypedArgs};
 use super::printer::Printer;
 use super::select::{self, SelectArgs};
 use super::session::{Session, clear_progress, print_skipped, shown};
+use super::writers::print_unknown;
 use super::{ArchiveArgs, PrefixArgs, StateArgs, sqlite};
 use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
@@ -319,11 +321,16 @@ fn dump_typed(
 pub(super) fn history(args: &HistoryArgs, client: &ClientArgs) -> Outcome {
     let (mut session, cut, keys) = args.of.open(client)?;
     let mut decoder = args.destination.decoder(&session, client);
+    let level = session.another_cluster().map(|mut it| it.feature_level());
+    let level = level.transpose()?.unwrap_or_default();
+    let mut unknown = 0;
     let fill = |session: &mut Session, mut sink: Sink<'_>| {
-        let mut entries = session.ask(|brokers| cut.history(brokers, &slices(&keys)))?;
+        let keys = slices(&keys);
+        let mut entries = session.ask(|brokers| KeyHistory::of(brokers, &cut, &keys, level))?;
         let mut count = 0;
         while let Some(entry) = session.ask(|brokers| entries.next(brokers))? {
-            sink.add(decoder.row(&cut.topic, || row::of_history(&entry)))?;
+            sink.add(decoder.row(&cut.topic, || entry.row()))?;
+            unknown += u64::from(entry.writer.is_none());
             count += 1;
         }
         Ok(count)
@@ -332,6 +339,7 @@ pub(super) fn history(args: &HistoryArgs, client: &ClientArgs) -> Outcome {
         .destination
         .write(&mut session, client.output, "history", &cut, fill)?;
     notice!("{} up to {}", counted(count, "record"), shown(&cut));
+    print_unknown(unknown, "record");
     let from = if cut.is_archived {
         cut.complete_from
     } else {

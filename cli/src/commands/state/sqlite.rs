@@ -12,6 +12,7 @@ use ottla_state::topic::ResolvedCut;
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Statement};
 
+use super::writers::{WRITER_COLUMNS, writer_cells};
 use crate::fault::{Fault, Outcome};
 use crate::files::{draft_of, not_made};
 
@@ -49,6 +50,7 @@ pub(super) struct Rows<'a> {
     path: &'a Path,
     insert: Statement<'a>,
     has_since: bool,
+    is_decoded: bool,
     headers: Vec<u8>,
 }
 
@@ -66,6 +68,9 @@ pub(super) fn write<T>(
     if is_decoded {
         added.extend(SCHEMA_COLUMNS.map(|name| format!(", {name} TEXT")));
     }
+    if has_since {
+        added.extend(WRITER_COLUMNS.map(|name| format!(", {name} TEXT")));
+    }
     let (column, place) = (added.concat(), ", ?".repeat(added.len()));
     create(path, cut, |database| {
         let begin = format!(
@@ -78,6 +83,7 @@ pub(super) fn write<T>(
             path,
             insert: database.prepare(&insert).map_err(of_sql)?,
             has_since,
+            is_decoded,
             headers: Vec::new(),
         })?;
         let index = format!("CREATE INDEX by_key ON {table} (key)");
@@ -104,7 +110,15 @@ impl Rows<'_> {
         let of_schemas = schema_cells(row.shown());
         let [a, b, c, d] = of_schemas.each_ref().map(|it| it.as_deref().map(cell));
         let of_schemas = rusqlite::params![a, b, c, d];
-        let cells = [&cells[..6 + usize::from(self.has_since)], of_schemas].concat();
+        let of_schemas = if self.is_decoded { of_schemas } else { &[] };
+        let [user, client_id] = writer_cells(row.writer.flatten()).map(|it| it.map(cell));
+        let of_writer = rusqlite::params![user, client_id];
+        let cells = [
+            &cells[..6 + usize::from(self.has_since)],
+            of_schemas,
+            of_writer,
+        ]
+        .concat();
         let inserted = self.insert.execute(&cells[..self.insert.parameter_count()]);
         inserted.map(drop).map_err(|error| failed(self.path, error))
     }

@@ -7,6 +7,7 @@ pub(crate) mod params;
 pub(crate) mod revert;
 mod select;
 pub(crate) mod undo;
+pub(crate) mod writers;
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -14,9 +15,11 @@ use std::sync::Arc;
 use axum::Json;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
+use ottla_admin::history::KeyHistory;
 use ottla_client::cut;
 use ottla_client::record::put_json;
 use ottla_client::row::{self, Changed};
+use ottla_controller::version::Level;
 use ottla_state::topic::{self, Diff, ResolvedCut, SnapshotOn};
 use ottla_state::{Brokers, Digest, StateError, time_text};
 use schemars::JsonSchema;
@@ -30,6 +33,7 @@ use crate::input::{Path, Query, within};
 use crate::problem::{Answer, Problem};
 use crate::rebuilds::{PIECE_BYTES, Rebuild, Step};
 use crate::route::JSON;
+use crate::session::UserSession;
 
 struct StateHeaders(HeaderMap);
 
@@ -77,6 +81,10 @@ impl StateHeaders {
     fn with_body(self, kind: &str, body: impl IntoResponse) -> Response {
         (self.with("content-type", kind).0, body).into_response()
     }
+}
+
+fn feature_level(node: &UserSession) -> Answer<i16> {
+    Ok(Level::of(&node.broker()?.metadata.image()).0)
 }
 
 pub(crate) async fn list(
@@ -188,8 +196,11 @@ pub(crate) async fn history(
     let (topic, key) = topic_and_key(&uri, params.base64.as_deref())?;
     let cut = params.when.resolve(&topic, &mut rebuild).await?;
     let head = StateHeaders::of(&cut);
+    let level = feature_level(&rebuild.node)?;
     let mut entries = rebuild
-        .step(Step::Key, move |brokers| cut.history(brokers, &[&key]))
+        .step(Step::Key, move |brokers| {
+            KeyHistory::of(brokers, &cut, &[&key], level)
+        })
         .await?;
     let has_fields = is_on(params.fields.as_deref());
     let mut previous: Option<Vec<u8>> = None;
@@ -199,7 +210,7 @@ pub(crate) async fn history(
         while piece.len() < PIECE_BYTES
             && let Some(entry) = entries.next(brokers)?
         {
-            let row = decoder.row(&topic, || row::of_history(&entry));
+            let row = decoder.row(&topic, || entry.row());
             let value = row.shown()[1].text().filter(|_| has_fields).map(Vec::from);
             row.put_line(piece);
             if has_fields {

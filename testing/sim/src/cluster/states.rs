@@ -8,6 +8,7 @@
 mod queries;
 mod reference;
 mod writer;
+mod writer_names;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -29,8 +29,9 @@ pub(crate) struct Asked {
 pub(crate) struct Blame {
     at: String,
     /// Each has `field` and `value`, and the record's `partition`, `offset`, `since`,
-    /// `producer_id`, `transactional_id` and `headers`. `exact` is false if a removed record may
-    /// have made the change.
+    /// `producer_id`, `transactional_id`, `headers`, `user` and `client_id`. The last two are
+    /// `null` if the writer is unknown. `exact` is false if a removed record may have made the
+    /// change.
     #[schemars(with = "Vec<Value>")]
     fields: Vec<Box<RawValue>>,
     /// The number of fields that are left out, because the response has reached 4 MiB.

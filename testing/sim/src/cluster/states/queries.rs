@@ -48,6 +48,7 @@ fn places<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> Vec<(u8, i32, i64
 impl States {
     /// Runs and checks one query. Returns the error if the query failed transiently.
     pub(super) fn run_query(&mut self) -> Result<Option<StateError>, Violation> {
+        self.check_writer_names()?;
         let topic = self.world.rng.random_range(0..TOPICS.len());
         self.asked_ms = self.world.clock.wall_ms();
         self.maintain_snapshots(TOPICS[topic]);

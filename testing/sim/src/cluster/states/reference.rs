@@ -12,6 +12,7 @@ use ottla_replica::partition::{Isolation, Partition, ReadFrom, Watermarks};
 use ottla_storage::disk::RecordData;
 use ottla_storage::log::ended_transaction;
 
+use super::writer_names::client_id_of;
 use super::{PARTITIONS, TopicPartition, World, replica, topic_partitions, wrong};
 use crate::model::Violation;
 
@@ -22,6 +23,8 @@ pub(super) struct Written {
     /// `None` for a transaction marker.
     pub(super) record: Option<Record>,
     pub(super) transaction: Option<usize>,
+    /// `None` for a transaction marker.
+    pub(super) client_id: Option<String>,
 }
 
 #[derive(Default)]
@@ -186,6 +189,7 @@ impl ReferenceModel {
                 story.log.push(Written {
                     time_ms,
                     record: Some(record),
+                    client_id: Some(client_id_of(header)),
                     transaction,
                 });
             }
@@ -195,6 +199,7 @@ impl ReferenceModel {
         story.log.push(Written {
             time_ms,
             record: None,
+            client_id: None,
             transaction,
         });
         let name = (producer, header.producer_epoch, header.max_timestamp);

@@ -20,6 +20,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 
 use super::reference::ReferenceModel;
+use super::writer_names::client_id_of;
 use super::{KEYS, PARTITIONS, TIMESTAMP_ERROR_MS, TOPICS, TopicPartition, World};
 use crate::cluster::requests::{Progress, Sent};
 use crate::model::Violation;
@@ -218,9 +219,10 @@ impl Writer {
             let number = self.number.to_be_bytes();
             batch.append(timestamp, Some(&[key]), value, &[(b"in", Some(&number))]);
         }
-        let records = batch
-            .build()
-            .map(|batch| Bytes::copy_from_slice(batch.bytes()));
+        let batch = batch.build();
+        let client_id = batch.as_ref().map(|batch| client_id_of(batch.header()));
+        let client_id = client_id.unwrap_or_default();
+        let records = batch.map(|batch| Bytes::copy_from_slice(batch.bytes()));
         let partition = PartitionProduceData::default()
             .with_index(tp.1 as i32)
             .with_records(records.ok());
@@ -232,7 +234,8 @@ impl Writer {
             .with_acks(self.acks)
             .with_timeout_ms(1_000)
             .with_topic_data(vec![topic]);
-        encode(1, self.versions().0, &request)
+        api::encode_request(1, &client_id, self.versions().0, &request)
+            .expect("the request is valid")
     }
 
     fn read(&mut self, frame: Bytes) -> Result<ErrorCode, Violation> {
