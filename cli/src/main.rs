@@ -8,6 +8,7 @@ mod arguments;
 mod commands;
 mod fault;
 mod files;
+mod formats;
 mod http;
 mod interrupt;
 mod output;

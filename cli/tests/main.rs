@@ -17,6 +17,8 @@ mod dev;
 mod files;
 mod first_run;
 mod folds;
+mod forget;
+mod formats;
 mod group;
 mod http;
 mod http_admin;

@@ -16,6 +16,7 @@ mod connection;
 pub mod consumer;
 pub mod csv;
 pub mod cut;
+pub mod data_format;
 pub mod error;
 pub mod group;
 pub mod health;

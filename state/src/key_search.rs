@@ -1,25 +1,35 @@
-//! The search for the stored values of one key, which `ottla state forget` asks of the brokers.
+//! The search for the stored values of keys, which `ottla state forget` asks of the brokers.
 //!
 //! Unlike a state, it covers every record in a file: also aborted ones, and those below the log
 //! start offset. Bytes that cannot be read are a doubt, and never count as free of the key.
 
 mod encodings;
 mod finding;
+mod forms;
+mod observations;
 mod protobuf;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+pub use encodings::LazyIndex;
 pub use finding::Finding;
+pub use forms::KeyForm;
+pub use observations::{Observations, SAMPLE_BYTES_MAX};
 
 /// The level of `ottla.version` from which every broker answers a [`Search`].
 pub const LEVEL: i16 = 2;
+/// The level from which a search may have several keys.
+pub const MANY_KEYS_LEVEL: i16 = 3;
 /// The topic key that lists the offsets up to which partitions are compacted at once.
 pub const COMPACT_TO_KEY: &str = "ottla.compact.to";
 /// This header marks the tombstone of a forgotten key. An undo can revert any other tombstone.
 pub const FORGET_HEADER: &str = "ottla-forget";
-pub const ENCODINGS_MAX: usize = 384;
+pub const ENCODINGS_MAX: usize = 100_000;
+
+/// The position of a key in [`Search::typed`].
+pub type KeyNumber = usize;
 
 /// An offset for some of the encodings in [`Search::keys`], by their index.
 pub type KeyOffsets = BTreeMap<usize, i64>;
@@ -28,8 +38,17 @@ pub type KeyOffsets = BTreeMap<usize, i64>;
 pub struct Search {
     /// The search includes the earlier topics of this name.
     pub topic: String,
-    /// The encodings of the key.
+    /// The encodings of the keys.
     pub keys: Vec<Vec<u8>>,
+    /// The key of each encoding. If it is empty, all are encodings of key 0.
+    #[serde(default)]
+    pub key_numbers: Vec<KeyNumber>,
+    /// The keys as the user wrote them, to recognise them in other forms.
+    #[serde(default)]
+    pub typed: Vec<String>,
+    /// The keys are numbers of eight bytes, which may begin like a schema id.
+    #[serde(default)]
+    pub has_long_keys: bool,
     /// The encodings from this index on lack their schema id. They count only in records that have
     /// that id in a header, because the same bytes could otherwise be another key.
     pub bare_from: Option<usize>,
@@ -42,6 +61,8 @@ pub struct Search {
     /// The broker first drops the copies that nothing needs: the used blocks of a journal, cached
     /// records of the tier, and expired snapshots.
     pub drops_unused: bool,
+    #[serde(skip)]
+    pub index: LazyIndex,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -70,6 +91,9 @@ pub struct Report {
     pub logs: Vec<CompactedLog>,
     /// For a store that copies the topic: what becomes of the values that it has yet to get.
     pub pending: Option<Hit>,
+    /// Release 0.4.0 sends none.
+    #[serde(default)]
+    pub observations: Option<Observations>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -99,6 +123,9 @@ pub struct Hit {
     pub note: String,
     /// The values stay unless the partition has tombstones at these offsets or later.
     pub needs: KeyOffsets,
+    /// The keys that have the values. Release 0.4.0 sends none.
+    #[serde(default)]
+    pub keys: BTreeSet<KeyNumber>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -148,6 +175,7 @@ impl Hit {
             gone: Gone::NoTime,
             note: note.to_string(),
             needs: KeyOffsets::new(),
+            keys: BTreeSet::new(),
         }
     }
 }

@@ -14,7 +14,7 @@ use ottla_replica::cleaner::YieldPolicy;
 use ottla_replica::log_dirs::LogDir;
 use ottla_state::Refusal;
 use ottla_state::key_search::{
-    ENCODINGS_MAX, Finding, Gone, Hit, LEVEL, Place, Report, Scope, Search, Status,
+    ENCODINGS_MAX, Finding, Gone, Hit, LEVEL, Observations, Place, Report, Scope, Search, Status,
 };
 use ottla_storage::journal;
 
@@ -37,7 +37,7 @@ pub(super) fn answer(
     let image = states.metadata.image();
     if Level::of(&image) < Level(LEVEL) || search.keys.len() > ENCODINGS_MAX {
         return Err(Refusal::Failed(format!(
-            "a search needs feature level {LEVEL}, and at most {ENCODINGS_MAX} encodings of its key"
+            "a search needs feature level {LEVEL}, and at most {ENCODINGS_MAX} encodings of its keys"
         )));
     }
     let yield_policy = YieldPolicy::default();
@@ -100,6 +100,11 @@ fn on_disks(
     };
     let deadlines = Deadlines::before_search(states, image, &search.topic, &mut report);
     let mut found = read_all(&reader, &dirs)?;
+    let mut observations = Observations::default();
+    for (_, finding) in &found {
+        observations.add(&finding.observations);
+    }
+    report.observations = Some(observations);
     for (file, finding) in found.extract_if(.., |it| it.0.kind == Kind::TierCache) {
         // A reader that misses the file downloads the records again.
         let is_dropped = || search.drops_unused && dirs[file.dir].disk.remove(&file.path).is_ok();

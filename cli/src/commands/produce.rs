@@ -7,6 +7,7 @@
 
 mod csv_columns;
 mod csv_input;
+mod deletions;
 pub(super) mod dumps;
 mod import;
 pub(super) mod input;
@@ -24,12 +25,14 @@ use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use ottla_client::data_format::Formats;
 use ottla_client::record::Record;
 use ottla_client::values::key_value;
 use ottla_protocol::batch::Compression;
 
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
+use crate::formats::FormatArgs;
 use crate::output::{OutputFormat, log_notice, notice, table};
 use crate::record_format::RecordFormat;
 use crate::registry::encoding::{KeySchemaArgs, ValueSchemaArgs};
@@ -102,6 +105,8 @@ pub(crate) struct ProduceArgs {
     key_schema: KeySchemaArgs,
     #[command(flatten)]
     value_schema: ValueSchemaArgs,
+    #[command(flatten)]
+    formats: FormatArgs,
     /// Store unencoded keys and values as they are, without a warning, in a topic with a schema
     #[arg(long)]
     no_encode: bool,
@@ -299,6 +304,7 @@ struct RecordTemplate {
     tombstone: bool,
     /// The schema encoders for the key and the value.
     encoders: [Option<Encoder>; 2],
+    formats: Formats,
     /// Lines are split at `,` or `;` like CSV, and the warning about quotes has not been printed
     /// yet.
     warns_of_quotes: Cell<bool>,
@@ -334,6 +340,7 @@ impl RecordTemplate {
             partition: args.partition,
             headers,
             tombstone: args.tombstone,
+            formats: args.formats.get(),
             encoders: [
                 args.key_schema.encoder(client)?,
                 args.value_schema.encoder(client)?,
@@ -354,7 +361,7 @@ impl RecordTemplate {
         self.completed(record)
     }
 
-    /// Applies the flags that affect every record: key, partition, tombstone, schemas and headers.
+    /// Applies the flags that affect every record: key, partition, tombstone, encoding and headers.
     fn completed(&self, mut record: Record) -> Result<Record, String> {
         if record.key.is_none() {
             record.key.clone_from(&self.key);
@@ -372,6 +379,14 @@ impl RecordTemplate {
         {
             if let (Some(encoder), Some(json)) = (encoder, part) {
                 *json = encoder.encode(json)?;
+            }
+        }
+        for (format, part) in [
+            (self.formats.key, &mut record.key),
+            (self.formats.value, &mut record.value),
+        ] {
+            if let (Some(format), Some(typed)) = (format, part) {
+                *typed = format.encode(typed)?;
             }
         }
         record.headers.extend(self.headers.iter().cloned());

@@ -58,8 +58,8 @@ pub(crate) enum StateCommand {
     /// Restore an earlier state of topics, and the offsets of groups: show the difference, and with
     /// --yes write it in one transaction
     Revert(revert::RevertArgs),
-    /// Erase a key: list the places that have its values and when each will be gone, with --yes
-    /// delete it, and with --check confirm that nothing is left
+    /// Erase keys: list the places that have their values and when each will be gone, with --yes
+    /// delete them, and with --check confirm that nothing is left
     Forget(forget::ForgetArgs),
     /// Create a new topic that starts with the last record of every key of another topic
     Copy(copy::CopyArgs),

@@ -14,6 +14,7 @@ use super::archived::{ArchivedSchemas, Schemas};
 use super::{ABSENT, FORBIDDEN, FOREIGN, INVALID, Registry};
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
+use crate::formats::FormatArgs;
 use crate::http::path_segment;
 use crate::output::{OutputFormat, notice};
 
@@ -31,17 +32,20 @@ pub(crate) struct DecodeArgs {
     /// Show the raw bytes, even on a terminal
     #[arg(long)]
     no_decode: bool,
+    #[command(flatten)]
+    pub(crate) formats: FormatArgs,
 }
 
 impl DecodeArgs {
     pub(crate) const ALWAYS: DecodeArgs = DecodeArgs {
         decode: true,
         no_decode: false,
+        formats: FormatArgs::NONE,
     };
 
-    /// Returns whether `--decode` is given.
+    /// Returns whether `--decode` or a format is given.
     pub(crate) fn is_demanded(&self) -> bool {
-        self.decode
+        self.decode || self.formats.is_given()
     }
 
     /// Returns whether `--no-decode` is given.
@@ -57,6 +61,16 @@ impl DecodeArgs {
     /// Returns a decoder that uses `schemas`. With `is_on_demand`, it decodes only if `--decode` is
     /// given.
     pub(crate) fn decoder_with(
+        &self,
+        is_on_demand: bool,
+        client: &ClientArgs,
+        schemas: impl FnOnce() -> Schemas,
+    ) -> Decoder {
+        let decoder = self.schema_decoder(is_on_demand, client, schemas);
+        decoder.with_formats(self.formats.get())
+    }
+
+    fn schema_decoder(
         &self,
         is_on_demand: bool,
         client: &ClientArgs,

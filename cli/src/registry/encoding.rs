@@ -15,7 +15,7 @@ use crate::fault::Outcome;
 #[derive(Debug, Args)]
 pub(crate) struct KeySchemaArgs {
     /// Keys are JSON, to be encoded with this schema: SUBJECT, SUBJECT:VERSION or an id
-    #[arg(long, value_name = "SCHEMA")]
+    #[arg(long, value_name = "SCHEMA", conflicts_with = "key_format")]
     key_schema: Option<Named>,
     /// The Protobuf message type of keys [default: the first message in the schema]
     #[arg(long, value_name = "NAME", requires = "key_schema")]
@@ -25,7 +25,7 @@ pub(crate) struct KeySchemaArgs {
 #[derive(Debug, Args)]
 pub(crate) struct ValueSchemaArgs {
     /// Values are JSON, to be encoded with this schema: SUBJECT, SUBJECT:VERSION or an id
-    #[arg(long, value_name = "SCHEMA")]
+    #[arg(long, value_name = "SCHEMA", conflicts_with = "value_format")]
     value_schema: Option<Named>,
     /// The Protobuf message type of values [default: the first message in the schema]
     #[arg(long, value_name = "NAME", requires = "value_schema")]

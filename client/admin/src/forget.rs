@@ -1,7 +1,10 @@
-//! Forgets a key: finds its stored values, writes the tombstones that they need, and asks for the
-//! compaction of those. The brokers' compaction, pruning and expiry then remove the values.
+//! Forgets keys: finds their stored values, writes the tombstones that those need, and asks for
+//! their compaction. The brokers' compaction, pruning and expiry then remove the values.
 
+mod erasure;
+mod keys;
 mod survey;
+mod wrong_form;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,11 +23,14 @@ use ottla_state::key_search::{
 use ottla_state::topic::Entry;
 
 use crate::writer::Writer;
+pub use erasure::{Batch, Erasure};
+pub use keys::Key;
 pub use survey::Survey;
 
 /// What no search covers.
-pub const UNSEEN: &str = "other clusters, other topics (copies, dead letters), other archives, \
-    exports and consumers, old versions in a bucket, and disks that have left the cluster";
+pub const UNSEEN: &str = "other clusters (copies by links), other topics (copies, dead letters), \
+    the values of other keys, other archives, exports and consumers, old versions in a bucket, and \
+    disks that have left the cluster";
 
 const RESOURCE_TOPIC: i8 = 2;
 const OPERATION_APPEND: i8 = 2;
@@ -35,14 +41,14 @@ const NEVER_MS: i64 = 221_845_392_000_000;
 /// The writes that the values still need.
 #[derive(Debug, Default)]
 pub struct Plan {
-    /// The partitions, each with the index of an encoding of the key.
+    /// The partitions, each with the index of an encoding of a key.
     pub tombstones: BTreeSet<(i32, usize)>,
     /// The partitions to compact, each with the offset after its existing tombstones.
     pub compactions: BTreeMap<i32, i64>,
 }
 
 impl Plan {
-    pub fn of(survey: &Survey) -> Plan {
+    fn of(survey: &Survey) -> Plan {
         let mut plan = Plan::default();
         for (_, hit) in &survey.hits {
             let Some(partition) = hit.partition else {
@@ -119,7 +125,7 @@ impl Plan {
 
     /// Writes the tombstones, and asks for their compaction. After a failure, a new plan has the
     /// steps that are left.
-    pub fn apply(&self, cluster: &mut Cluster, producer: Producer, search: &Search) -> Outcome {
+    fn apply(&self, cluster: &mut Cluster, producer: Producer, search: &Search) -> Outcome {
         if self.compactions.is_empty() {
             return Ok(());
         }
@@ -168,13 +174,8 @@ impl Plan {
 /// A key without its schema id gets the id as a header, so that consumers and tables can decode it.
 fn tombstone(search: &Search, index: usize) -> Record {
     let key = search.keys.get(index);
-    let with_ids = search.bare_from.filter(|it| index >= *it).unwrap_or(0);
-    let ids = search
-        .keys
-        .iter()
-        .take(with_ids)
-        .filter_map(|it| it.strip_suffix(&key?[..]));
-    let id = ids
+    let id = search
+        .missing_prefixes(index)
         .filter(|it| SchemaId::split(it).is_some())
         .min_by_key(|it| it.len());
     let mut headers = Vec::from_iter(id.map(|id| (Part::Key.header().into(), Some(id.to_vec()))));

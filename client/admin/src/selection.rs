@@ -6,6 +6,7 @@ mod groups;
 mod merge;
 mod values;
 
+use ottla_client::data_format::Formats;
 use ottla_client::error::{Error, ErrorKind, Reason};
 use ottla_client::row;
 use ottla_protocol::schema_id::Part;
@@ -26,6 +27,8 @@ pub struct Selection {
     pub filter: Filter,
     /// A fold may use the remaining events if others have been removed.
     pub allows_partial: bool,
+    /// The filter reads these parts in their format, and not with a schema.
+    pub formats: Formats,
 }
 
 /// The selected record of one key.
@@ -53,6 +56,13 @@ enum Source {
 }
 
 impl Selection {
+    pub fn checked(self) -> Result<Selection, &'static str> {
+        match (&self.fold, self.formats.value) {
+            (Some(_), Some(_)) => Err("a fold gives JSON, so its values cannot have a format"),
+            _ => Ok(self),
+        }
+    }
+
     /// Returns true if the selection is the state itself.
     pub fn is_plain(&self) -> bool {
         self.fold.is_none() && self.filter.is_empty()
@@ -101,10 +111,16 @@ impl Selection {
             return Ok(true);
         }
         let mut parts = vec![Part::Key, Part::Value];
-        parts.retain(|part| self.filter.reads(*part));
+        parts.retain(|part| self.filter.reads(*part) && self.formats.of(*part).is_none());
         let mut row = row::of_entry(entry);
         let invalid = |why| failed(values::invalid(entry, "filtered", why));
         row.decoded = values::decoded(entry, &parts, decode).map_err(invalid)?;
+        if let Some(format) = self.formats.key {
+            row.decoded.key = format.shown(row.key, false).map(Box::new);
+        }
+        if let Some((format, value)) = self.formats.value.zip(row.value) {
+            row.decoded.value = format.shown(value, false).map(Box::new);
+        }
         let record = row.into_record();
         self.filter.check_times(&record).map_err(invalid)?;
         Ok(self.filter.passes(&record))

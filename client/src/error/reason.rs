@@ -75,6 +75,7 @@ reasons! {
     KeyWrittenSincePlan = "E1760",
     PlanChanged = "E1761",
     KeyTooLarge = "E1770",
+    WrongKeyForm = "E1783",
     // Mirrors.
     SourceBatchCorrupt = "E2001",
     SourceFormatTooOld = "E2002",

@@ -1,5 +1,5 @@
-//! Keys and values decoded with a schema. The decoded form is kept next to the raw bytes and is
-//! used for display and by imports: producing, copying and digests use the bytes.
+//! Keys and values decoded with a schema or a format. The decoded form is kept next to the raw
+//! bytes and is used for display and by imports: producing, copying and digests use the bytes.
 
 use serde::{Serialize, Serializer};
 use serde_json::Value;
@@ -29,7 +29,7 @@ pub fn schema_cells([key, value]: [Shown<'_>; 2]) -> [Option<Vec<u8>>; 4] {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Json {
-    /// A number, or a GUID as a string.
+    /// A number, or a GUID or the name of a [format](crate::data_format) as a string.
     pub schema_id: Value,
     /// The Protobuf message type, unless it is the first in the schema.
     pub message: Option<String>,

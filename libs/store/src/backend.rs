@@ -49,6 +49,10 @@ pub(crate) trait Backend: Send + Sync {
 
     /// Returns a backend for the same objects whose reads share a pool of buffers.
     fn reusing_memory(self: Arc<Self>) -> Arc<dyn Backend>;
+
+    fn keeps_versions(&self) -> bool {
+        false
+    }
 }
 
 /// Writes the operation and the path, such as `put PATH`.

@@ -96,6 +96,10 @@ impl Backend for Real {
             buffers: Some(BufferPool::default()),
         })
     }
+
+    fn keeps_versions(&self) -> bool {
+        matches!(&self.medium, Medium::Bucket(bucket) if bucket.keeps_versions())
+    }
 }
 
 /// Returns the error for an invalid URL. The URL is not included, because an invalid one may

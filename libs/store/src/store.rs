@@ -113,6 +113,11 @@ impl Store {
         &self.url
     }
 
+    /// Whether a response has shown that the bucket keeps old versions of its objects.
+    pub fn keeps_versions(&self) -> bool {
+        self.backend.keeps_versions()
+    }
+
     /// Ends the waits of this session's threads, and fails all its later calls.
     pub fn cancel(&self) {
         self.session.cancel();

@@ -7,7 +7,9 @@ use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_protocol::record::RecordLimits;
 use ottla_protocol::types::TopicId;
 use ottla_state::StateError;
-use ottla_state::key_search::{Finding, Gone, Hit, Place, Report, Search, Status, sum_ms};
+use ottla_state::key_search::{
+    Finding, Gone, Hit, Observations, Place, Report, Search, Status, sum_ms,
+};
 use ottla_storage::archive::{Kind, Name, RECORDS_FOLDER, SIZE_BYTES_MAX, folder, topic_of_object};
 use ottla_store::owner::Branch;
 use ottla_store::{PARTIAL_FOLDER, Store};
@@ -89,6 +91,7 @@ impl ArchiveSearch<'_> {
             }
         }
         let newest = catalog.last_intact(i64::MAX)?;
+        let mut observations = Observations::default();
         let ids = store.list(RECORDS_FOLDER, None)?.into_iter();
         for id in ids
             .filter_map(|it| Uuid::try_parse(&it).ok().map(TopicId))
@@ -96,17 +99,26 @@ impl ArchiveSearch<'_> {
         {
             let partitions = store.list(&format!("{RECORDS_FOLDER}/{}", id.0), None)?;
             for partition in partitions.iter().filter_map(|it| it.parse().ok()) {
-                for objects in self.read(store, (id, partition))?.values() {
+                for objects in self
+                    .read(store, (id, partition), &mut observations)?
+                    .values()
+                {
                     report
                         .hits
                         .extend(self.hits(&catalog, &newest, (id, partition), objects)?);
                 }
             }
         }
+        report.observations = Some(observations);
         Ok(report)
     }
 
-    fn read(&self, store: &Store, of: (TopicId, i32)) -> Outcome<BTreeMap<Branch, Objects>> {
+    fn read(
+        &self,
+        store: &Store,
+        of: (TopicId, i32),
+        observations: &mut Observations,
+    ) -> Outcome<BTreeMap<Branch, Objects>> {
         let folder = folder(of);
         let mut found = BTreeMap::<Branch, Objects>::new();
         let mut seen = BTreeSet::new();
@@ -136,6 +148,7 @@ impl ArchiveSearch<'_> {
                     Some(_) => {}
                     None => finding.add_doubt(format_args!("{text:?} is not a records object")),
                 }
+                observations.add(&finding.observations);
                 if !finding.is_clean() {
                     let last = name.map_or((0, 0), |it| (it.generation, it.offsets.end));
                     let objects = found.entry(Branch::of_generation(last.0)).or_default();

@@ -7,7 +7,7 @@ use ottla_broker::services::stores::StoreSearch;
 use ottla_client::error::{Error, Outcome};
 use ottla_config::{Config, TopicConfig};
 use ottla_replica::assignments::topic_config;
-use ottla_state::key_search::{Report, Scope, Search, signed_ms, sum_ms};
+use ottla_state::key_search::{Hit, Place, Report, Scope, Search, Status, signed_ms, sum_ms};
 use ottla_store::{Marker, MarkerKind, Store, Threads};
 use ottla_table::Tables;
 use ottla_table::key_search::MaintainedTable;
@@ -82,7 +82,10 @@ impl StoreSearch for Searcher {
                 may_delete: standing(&self.local, MarkerKind::Archive).may_delete(),
             };
             let marker = config.archive.id.as_deref().map(Marker::archive);
-            in_marked(store, marker.as_ref(), || archive.run(store))
+            in_marked(store, marker.as_ref(), || archive.run(store)).map(|mut report| {
+                report.hits.extend(old_versions(store, Place::Archive));
+                report
+            })
         } else {
             let tables = self
                 .tables
@@ -115,6 +118,13 @@ impl StoreSearch for Searcher {
                     is_wanted,
                 )
             })
+            .map(|mut report| {
+                if report.knows_topic {
+                    let hit = old_versions(tables.store(), Place::Table);
+                    report.hits.extend(hit);
+                }
+                report
+            })
         };
         report.map_err(|error: Error| error.summary())
     }
@@ -123,6 +133,14 @@ impl StoreSearch for Searcher {
         let tables = self.tables.iter().map(Tables::store);
         self.archive.iter().chain(tables).for_each(Store::cancel);
     }
+}
+
+/// No search reads the old versions of objects, and no deletion removes them.
+fn old_versions(store: &Store, place: Place) -> Option<Hit> {
+    let note = "the bucket keeps old versions of deleted objects, until its lifecycle rule or you \
+                remove them";
+    let hit = Hit::new(place, store.url(), Status::MayHave, note);
+    store.keeps_versions().then_some(hit)
 }
 
 /// A directory whose mount is gone looks empty, so the marker is checked before and after.

@@ -2,6 +2,7 @@
 
 import { parameter, remember } from "./address.js";
 import { lines, oneAtATime, path, query } from "./api.js";
+import { decoding } from "./data_formats.js";
 import { attempt, barForm, button, field, fill, h, problemBox, statusLine, table } from "./dom.js";
 import { count } from "./format.js";
 import { historyLink } from "./record.js";
@@ -9,7 +10,7 @@ import { revertButtons, selection } from "./revert.js";
 import { action } from "./rights.js";
 import { caveats, timeline } from "./timeline.js";
 import { undo } from "./undo.js";
-import { CHANGE_COLUMNS, DECODED, PREFIX_NOTE, brief } from "./values.js";
+import { CHANGE_COLUMNS, PREFIX_NOTE, brief } from "./values.js";
 
 const PAGE_CHANGES = 200;
 
@@ -41,7 +42,7 @@ export function diffTab(left, topic) {
     fill(status, "Comparing…");
     const url = path`state/${topic}/diff`;
     const { headers, rows } = await lines(
-      url + query({ ...asked, ...DECODED, fields: "true" }),
+      url + query({ ...asked, ...decoding(topic), fields: "true" }),
       over,
       most,
       "first",
@@ -73,7 +74,10 @@ export function diffTab(left, topic) {
           button(`Show more of the other ${count(more)}`, () => show(most + PAGE_CHANGES)),
         h(
           "a",
-          { href: url + query({ ...asked, decode: "json" }), download: `${topic}-diff.ndjson` },
+          {
+            href: url + query({ ...asked, ...decoding(topic, "json") }),
+            download: `${topic}-diff.ndjson`,
+          },
           "Download all",
         ),
       ),

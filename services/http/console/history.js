@@ -2,6 +2,7 @@
 
 import { parameter, reload } from "./address.js";
 import { ask, lines, path, query } from "./api.js";
+import { decoding, formatOf } from "./data_formats.js";
 import { blame, headersCell } from "./blame.js";
 import {
   actions,
@@ -21,7 +22,7 @@ import { historyLink, inspect } from "./record.js";
 import { revert } from "./revert.js";
 import { action } from "./rights.js";
 import { cutAt } from "./times.js";
-import { DECODED, brief, change, keyId, keyOfId } from "./values.js";
+import { brief, change, keyId, keyOfId } from "./values.js";
 
 /** @typedef {import("./values.js").Message} Message */
 
@@ -53,10 +54,11 @@ export function historyTab(left, topic) {
         : btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join("")) || "=";
     const url =
       path`state/${topic}/keys/${base64}/history` +
-      query({ base64: "true", fields: "true", ...DECODED });
+      query({ base64: "true", fields: "true", ...decoding(topic) });
     /** @type {{rows: Message[], total: number}} */
     const { rows, total } = await lines(url, left, RECORDS_MAX + 1, "last");
-    if (total === 0 && typeof key === "string" && (await hasSchema(topic, "key"))) {
+    const isEncoded = async () => formatOf(topic, "Key") || hasSchema(topic, "key");
+    if (total === 0 && typeof key === "string" && (await isEncoded())) {
       fill(status, "Searching the log for a key that is decoded to this text…");
       const found = await decodedAs(left, topic, key);
       if (found?.key_bytes && keyId(found) !== id)
@@ -134,7 +136,7 @@ async function decodedAs(left, topic, text) {
   const key = text.startsWith("{") ? text.replace(/("[^"\\]*(?:\\.[^"\\]*)*")|\s+/g, "$1") : text;
   for (let cursor = ""; ;) {
     const url =
-      path`api/v1/topics/${topic}/records` + query({ key, cursor, limit: "1", ...DECODED });
+      path`api/v1/topics/${topic}/records` + query({ key, cursor, limit: "1", ...decoding(topic) });
     const page = await ask("GET", url, undefined, left);
     if (page.done || page.records.length > 0) return page.records[0];
     cursor = page.cursor;

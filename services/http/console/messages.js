@@ -2,6 +2,7 @@
 
 import { parameter, remember } from "./address.js";
 import { ask, oneAtATime, path, query } from "./api.js";
+import { decoding } from "./data_formats.js";
 import {
   attempt,
   barForm,
@@ -23,7 +24,7 @@ import { inspect } from "./record.js";
 import { action } from "./rights.js";
 import { PAGE_RECORDS, backwards, forwards, heldBackNote } from "./scan.js";
 import { placeFields } from "./times.js";
-import { DECODED, brief, valueCell } from "./values.js";
+import { brief, valueCell } from "./values.js";
 
 /** @typedef {import("./values.js").Message} Message */
 
@@ -134,7 +135,8 @@ export function messages(left, topic) {
     remember({ from: isNewest ? "" : chosen });
     const asked = { ...wanted(), from: isNewest ? "start" : chosen };
     const all =
-      path`api/v1/topics/${topic}/stream` + query({ ...asked, until: "end", decode: "json" });
+      path`api/v1/topics/${topic}/stream` +
+      query({ ...asked, until: "end", ...decoding(topic, "json") });
     return read((isNewest ? backwards : forwards)(topic, asked), all);
   }
 
@@ -143,7 +145,7 @@ export function messages(left, topic) {
     live.ariaPressed = "true";
     fill(below);
     tail(
-      path`api/v1/topics/${topic}/stream` + query({ ...wanted(), ...DECODED }),
+      path`api/v1/topics/${topic}/stream` + query({ ...wanted(), ...decoding(topic) }),
       over,
       status,
       draw,

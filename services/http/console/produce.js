@@ -2,6 +2,7 @@
 // the user chooses raw bytes.
 
 import { Problem, ask, path } from "./api.js";
+import { formatOf } from "./data_formats.js";
 import { attempt, checkField, choice, field, h, planned } from "./dom.js";
 import { indented } from "./format.js";
 import { planWrite, shownWrite } from "./write.js";
@@ -81,6 +82,18 @@ async function encoding(part, version, own, type = "") {
   return { fields: options.length > 0 ? fields : [], asked };
 }
 
+/**
+ * Returns the encoding of a part for which the topic's page has a format.
+ * @type {(topic: string, part: "Key" | "Value") => Awaited<ReturnType<typeof encoding>> | undefined}
+ */
+function inFormat(topic, part) {
+  const format = formatOf(topic, part);
+  if (!format) return undefined;
+  const name = part.toLowerCase();
+  const fields = [h("p", "faint", `The ${name} is stored in the format ${format}.`)];
+  return { fields, asked: () => ({ [`${name}_format`]: format }) };
+}
+
 /** @param {string} line */
 function header(line) {
   const at = line.indexOf("=");
@@ -144,8 +157,9 @@ export function produce(topic, written, copied) {
       latest(`${topic}-value`),
     ]);
     encodings = await Promise.all([
-      encoding("Key", forKey, copied?.key_schema_id),
-      encoding("Value", forValue, copied?.value_schema_id, copied?.value_message),
+      inFormat(topic, "Key") ?? encoding("Key", forKey, copied?.key_schema_id),
+      inFormat(topic, "Value") ??
+        encoding("Value", forValue, copied?.value_schema_id, copied?.value_message),
     ]);
     [ofKey, ofValue].forEach((place, at) =>
       place.replaceChildren(h("div", {}, ...(encodings?.[at].fields ?? []))),

@@ -2,10 +2,11 @@
 
 import { parameters, remember } from "./address.js";
 import { ask, path } from "./api.js";
+import { decoding } from "./data_formats.js";
 import { button, dialogue, h, p, previewed, table } from "./dom.js";
 import { count, counted, time } from "./format.js";
 import { action } from "./rights.js";
-import { CHANGE_COLUMNS, DECODED, brief, keyId, keyOfId } from "./values.js";
+import { CHANGE_COLUMNS, brief, keyId, keyOfId } from "./values.js";
 
 /**
  * @typedef {import("./values.js").Bytes} Bytes
@@ -120,7 +121,7 @@ export function revert(topic, wanted) {
   };
   previewed(
     `Revert ${topic}`,
-    () => ask("POST", url, { ...wanted, ...DECODED, dry_run: true }),
+    () => ask("POST", url, { ...wanted, ...decoding(topic), dry_run: true }),
     preview,
     ["Revert", act],
   );

@@ -1,8 +1,8 @@
 // Finds one screen of records, forwards from a position or backwards from the ends of a topic.
 
 import { Problem, ask, path, query } from "./api.js";
+import { decoding } from "./data_formats.js";
 import { count, counted } from "./format.js";
-import { DECODED } from "./values.js";
 
 /**
  * @typedef {import("./values.js").Message} Message
@@ -24,7 +24,7 @@ const PARTITIONS_PER_STEP = 200;
 const readPage = (topic, asked, over) =>
   ask(
     "GET",
-    path`api/v1/topics/${topic}/records` + query({ ...asked, ...DECODED }),
+    path`api/v1/topics/${topic}/records` + query({ ...asked, ...decoding(topic) }),
     undefined,
     over,
   );

@@ -3,6 +3,7 @@
 
 import { parameter, parameters, remember, reload } from "./address.js";
 import { lines, oneAtATime, path, query } from "./api.js";
+import { decoding } from "./data_formats.js";
 import { attempt, barForm, button, field, fill, h, problemBox, statusLine, table } from "./dom.js";
 import { downloads } from "./download.js";
 import { count, time } from "./format.js";
@@ -10,7 +11,7 @@ import { hasSchema } from "./produce.js";
 import { historyLink, inspect } from "./record.js";
 import { revertButtons, selection } from "./revert.js";
 import { caveats, timeline } from "./timeline.js";
-import { DECODED, PREFIX_NOTE, brief, fieldColumns } from "./values.js";
+import { PREFIX_NOTE, brief, fieldColumns } from "./values.js";
 
 /** @typedef {import("./values.js").Message} Message */
 
@@ -47,7 +48,7 @@ export function stateTab(left, topic) {
     fill(status, "Reading the log…");
     const url = path`state/${topic}`;
     const { headers, rows } = await lines(
-      url + query({ ...asked, ...DECODED, after, limit: String(PAGE_RECORDS) }),
+      url + query({ ...asked, ...decoding(topic), after, limit: String(PAGE_RECORDS) }),
       over,
       PAGE_RECORDS,
       "first",
@@ -89,7 +90,11 @@ export function stateTab(left, topic) {
         "div",
         "bar",
         following && button("Next page", () => show(following)),
-        ...downloads(`${topic}-state`, rows, url + query({ ...asked, at: cut, decode: "json" })),
+        ...downloads(
+          `${topic}-state`,
+          rows,
+          url + query({ ...asked, at: cut, ...decoding(topic, "json") }),
+        ),
       ),
     );
     const keys = `Keys: ${count(Number(headers.get("ottla-keys")))}.`;

@@ -2,6 +2,7 @@
 
 import { reload } from "./address.js";
 import { ask, path } from "./api.js";
+import { formatChoice } from "./data_formats.js";
 import {
   ROWS_MAX,
   button,
@@ -149,54 +150,54 @@ export function topicPage(left, topic, tab) {
    */
   const needing = (operation, load) => () =>
     ifAllowed([operation, "topic"], () => later(left, load(), (page) => page(left, topic)));
+  const shown = tab ?? (may(["READ", "topic"]) ? "messages" : "partitions");
+  const hasRecords = ["messages", "state", "diff", "history"].includes(shown);
   const head = title(
     topic,
+    hasRecords && formatChoice(topic, "Key"),
+    hasRecords && formatChoice(topic, "Value"),
     action("Add partitions", ["ALTER", "topic"], () => addPartitions(topic)),
     action("Empty topic", ["DELETE", "topic"], () => empty(topic), "bad"),
     action("Delete topic", ["DELETE", "topic"], () => remove(topic), "bad"),
   );
   return [
     head,
-    ...tabbed(
-      path`#/topics/${topic}/`,
-      tab ?? (may(["READ", "topic"]) ? "messages" : "partitions"),
+    ...tabbed(path`#/topics/${topic}/`, shown, [
       [
-        [
-          "messages",
-          "Messages",
-          needing("READ", async () => (await import("./messages.js")).messages),
-        ],
-        ["state", "State", needing("READ", async () => (await import("./state.js")).stateTab)],
-        ["diff", "Changes", needing("READ", async () => (await import("./diff.js")).diffTab)],
-        [
-          "history",
-          "Key history",
-          needing("READ", async () => (await import("./history.js")).historyTab),
-        ],
-        [
-          "consumers",
-          "Consumers",
-          needing("DESCRIBE", async () => (await import("./groups.js")).groupList),
-        ],
-        [
-          "charts",
-          "Charts",
-          () => later(left, import("./charts.js"), (it) => [it.charts(left, "topic", topic)]),
-        ],
-        ["table", "Table", needing("READ", async () => (await import("./tables.js")).tableTab)],
-        ["partitions", "Partitions", needing("DESCRIBE", async () => partitions)],
-        [
-          "config",
-          "Configuration",
-          () =>
-            ifAllowed(["DESCRIBE_CONFIGS", "topic"], () =>
-              later(left, import("./config.js"), (it) =>
-                it.configuration(path`admin/topics/${topic}/config`, ["topic", topic]),
-              ),
-            ),
-        ],
+        "messages",
+        "Messages",
+        needing("READ", async () => (await import("./messages.js")).messages),
       ],
-    ),
+      ["state", "State", needing("READ", async () => (await import("./state.js")).stateTab)],
+      ["diff", "Changes", needing("READ", async () => (await import("./diff.js")).diffTab)],
+      [
+        "history",
+        "Key history",
+        needing("READ", async () => (await import("./history.js")).historyTab),
+      ],
+      [
+        "consumers",
+        "Consumers",
+        needing("DESCRIBE", async () => (await import("./groups.js")).groupList),
+      ],
+      [
+        "charts",
+        "Charts",
+        () => later(left, import("./charts.js"), (it) => [it.charts(left, "topic", topic)]),
+      ],
+      ["table", "Table", needing("READ", async () => (await import("./tables.js")).tableTab)],
+      ["partitions", "Partitions", needing("DESCRIBE", async () => partitions)],
+      [
+        "config",
+        "Configuration",
+        () =>
+          ifAllowed(["DESCRIBE_CONFIGS", "topic"], () =>
+            later(left, import("./config.js"), (it) =>
+              it.configuration(path`admin/topics/${topic}/config`, ["topic", topic]),
+            ),
+          ),
+      ],
+    ]),
   ];
 }
 

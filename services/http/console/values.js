@@ -1,5 +1,6 @@
 // Shows keys and values: in a cell, in full, as columns of fields, and as the change between two.
 
+import { FORMATS } from "./data_formats.js";
 import { h } from "./dom.js";
 import { indented } from "./format.js";
 import { fieldsOf, plain } from "./json.js";
@@ -15,8 +16,6 @@ import { fieldsOf, plain } from "./json.js";
  *   value_message?: string}} Message
  */
 
-/** Decoded records are requested as text, because numbers may exceed JavaScript's precision. */
-export const DECODED = { decode: "text" };
 export const PREFIX_NOTE = "A prefix is compared with the stored bytes, not with a decoded key.";
 const LETTERS_IN_A_CELL = 200;
 const LETTERS_BEFORE_A_CHANGE = 30;
@@ -61,7 +60,8 @@ export function whole(bytes) {
  * @type {(bytes: Bytes, id: SchemaId | undefined, hasSchema?: boolean) => HTMLElement | false}
  */
 export function decodingMark(bytes, id, hasSchema = false) {
-  if (id !== undefined) return h("span", "mark good", `schema ${id}`);
+  if (id !== undefined)
+    return h("span", "mark good", FORMATS.includes(String(id)) ? String(id) : `schema ${id}`);
   const hasId =
     typeof bytes === "string" ? /^\0[^]{4}/.test(bytes) : /^A[A-P].{5}/.test(bytes?.base64 ?? "");
   return bytes !== null && (hasSchema || hasId) && h("span", "mark warning", "not decoded");

@@ -31,7 +31,8 @@ const FILES: &[(&str, &str, &str)] = files! {
     STYLE: "style.css";
     PICTURE: "icon.svg";
     SCRIPT: "address.js" "api.js" "blame.js" "brokers.js" "charts.js" "clients.js" "config.js"
-        "copies.js" "dead_letters.js" "diff.js" "docs.js" "dom.js" "download.js" "format.js"
+        "copies.js" "data_formats.js"
+        "dead_letters.js" "diff.js" "docs.js" "dom.js" "download.js" "format.js"
         "groups.js" "history.js" "json.js" "login.js" "main.js" "messages.js" "moves.js"
         "overview.js" "produce.js" "record.js" "revert.js" "rights.js" "scan.js" "schema_changes.js"
         "schemas.js" "security.js" "state.js" "tables.js" "timeline.js" "times.js"

@@ -1,8 +1,10 @@
 //! `?decode`: shows records as JSON, using the schemas in this node's registry that the user may
-//! read.
+//! read, or the formats that the request names.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
+use ottla_client::data_format::{DataFormat, Formats};
 use ottla_protocol::schema_id::SchemaId;
 use ottla_registry::bodies::Deleted;
 use ottla_registry::codec::{Decoder, Missing, Source};
@@ -21,6 +23,41 @@ pub(crate) enum Decode {
     Text,
     #[serde(alias = "false", alias = "0")]
     No,
+}
+
+/// The value of `key_format` or `value_format`.
+#[derive(Clone, Copy, Hash, Deserialize)]
+#[serde(try_from = "String")]
+pub(crate) struct Format(DataFormat);
+
+impl TryFrom<String> for Format {
+    type Error = String;
+
+    fn try_from(name: String) -> Result<Format, String> {
+        name.parse().map(Format)
+    }
+}
+
+impl JsonSchema for Format {
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn schema_name() -> Cow<'static, str> {
+        "Format".into()
+    }
+
+    fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        let names = DataFormat::ALL.map(DataFormat::name);
+        schemars::json_schema!({"type": "string", "enum": names})
+    }
+}
+
+pub(crate) fn formats(key: Option<Format>, value: Option<Format>) -> Formats {
+    Formats {
+        key: key.map(|it| it.0),
+        value: value.map(|it| it.0),
+    }
 }
 
 /// Creates a decoder. Using it blocks, so do not use it on the listener thread.

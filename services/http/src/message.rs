@@ -203,7 +203,7 @@ impl JsonSchema for RecordSchema {
             "anyOf": [{"type": ["string", "null"]}, binary, {}],
         });
         let id = serde_json::json!({
-            "description": "Present only if that part is decoded: a numeric id or a GUID.",
+            "description": "Present only if that part is decoded: an id, a GUID or a format.",
             "type": ["integer", "string"],
         });
         schemars::json_schema!({

@@ -17,7 +17,7 @@ use ottla_registry::codec::Decoder;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::decode::Decode;
+use crate::decode::{Decode, Format};
 use crate::problem::{Answer, Problem};
 
 /// The limits of one read. They also determine how quickly a disconnected client is noticed.
@@ -72,6 +72,10 @@ pub(crate) struct Selection {
     /// Decodes keys and values that have a schema id: as JSON with `json`, or as a string of that
     /// JSON with `text`.
     pub(crate) decode: Option<Decode>,
+    /// The format in which keys are stored.
+    pub(crate) key_format: Option<Format>,
+    /// The format in which values are stored.
+    pub(crate) value_format: Option<Format>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]

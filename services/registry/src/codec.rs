@@ -1,4 +1,5 @@
-//! Decodes records to JSON using the schemas that they refer to, for the command line and for HTTP.
+//! Decodes records to JSON, for the command line and for HTTP. It uses the formats that the user
+//! has named, and otherwise the schemas that the records refer to.
 //!
 //! Any bytes may look like a schema id, so decoding never fails: data that does not decode is left
 //! unchanged. Each schema is requested once, and unsuccessful lookups are rate limited.
@@ -9,6 +10,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ottla_client::data_format::Formats;
 use ottla_client::record::Record;
 use ottla_client::record::decoded::{Decoded, Json};
 use ottla_client::row::{Headers, Row};
@@ -60,6 +62,7 @@ struct FailedLookups {
 #[derive(Default)]
 pub struct Decoder {
     source: Option<Box<dyn Source>>,
+    formats: Formats,
     is_quoted: bool,
     has_defaults: bool,
     /// The schema cache, keyed by topic and [`Part`].
@@ -75,6 +78,16 @@ impl Decoder {
             source: Some(Box::new(source)),
             ..Decoder::default()
         }
+    }
+
+    /// A part with a format is never decoded with a schema.
+    #[must_use]
+    pub fn with_formats(self, formats: Formats) -> Decoder {
+        Decoder { formats, ..self }
+    }
+
+    fn is_enabled(&self) -> bool {
+        self.source.is_some() || self.formats != Formats::default()
     }
 
     /// See [`Json::is_quoted`].
@@ -128,7 +141,7 @@ impl Decoder {
         make: impl Fn() -> Row<'a, H>,
     ) -> Row<'a, H> {
         let mut row = make();
-        if self.source.is_some() {
+        if self.is_enabled() {
             row.decoded = self.of_row(topic, make());
         }
         row
@@ -157,7 +170,7 @@ impl Decoder {
         [key, value]: [Option<&[u8]>; 2],
         headers: impl Headers<'a>,
     ) -> Decoded {
-        if self.source.is_none() {
+        if !self.is_enabled() {
             return Decoded::default();
         }
         let mut of_key = None;
@@ -186,6 +199,9 @@ impl Decoder {
         bytes: &[u8],
         header: Option<&[u8]>,
     ) -> Option<Box<Json>> {
+        if let Some(format) = self.formats.of(part) {
+            return format.shown(bytes, self.is_quoted).map(Box::new);
+        }
         let (id, rest) = SchemaId::split(header.unwrap_or(bytes))?;
         let schema = self.schema(topic, id, part)?;
         let decode = if self.has_defaults {

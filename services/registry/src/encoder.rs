@@ -13,6 +13,7 @@ const PATH_STEPS_MAX: usize = 16;
 /// At most this many fields with default values are considered. Every subset of them is tried.
 const DEFAULTS_MAX: usize = 8;
 
+#[derive(Clone)]
 pub struct Encoder {
     pub part: Part,
     pub id: i32,

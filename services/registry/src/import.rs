@@ -7,6 +7,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use ottla_client::data_format::DataFormat;
 use ottla_client::record::Record;
 use ottla_client::record::decoded::Json;
 use ottla_protocol::schema_id::{Part, SchemaId};
@@ -45,6 +46,7 @@ pub struct Rule<S> {
     part: Part,
     subject: String,
     named: Option<Encoder>,
+    format: Option<DataFormat>,
     /// The option with which the user stores unencoded bytes, for messages.
     no_encode: &'static str,
     latest: Option<Result<Option<i32>, String>>,
@@ -85,10 +87,17 @@ impl<S: Subjects> Rule<S> {
             part,
             subject: part.subject(topic),
             named,
+            format: None,
             no_encode,
             latest: None,
             schemas: HashMap::new(),
         }
+    }
+
+    /// With a format, the part is never encoded with a schema.
+    #[must_use]
+    pub fn with_format(self, format: Option<DataFormat>) -> Self {
+        Rule { format, ..self }
     }
 
     /// Returns the encoder for text without a schema id: the named one, or else the latest version
@@ -101,7 +110,11 @@ impl<S: Subjects> Rule<S> {
                 ..*named
             }));
         }
-        let latest = if uses_subject { self.latest()? } else { None };
+        let latest = if uses_subject && self.format.is_none() {
+            self.latest()?
+        } else {
+            None
+        };
         latest
             .map(|id| self.encoder_of(SchemaId::Number(id)))
             .transpose()
@@ -122,6 +135,23 @@ impl<S: Subjects> Rule<S> {
         let Some(bytes) = bytes_of(record, self.part) else {
             return Ok(Applied::AsGiven);
         };
+        let exported = decoded.as_ref().filter(|_| self.named.is_none());
+        let exported = exported.and_then(|it| it.schema_id.as_str()?.parse().ok());
+        if let Some(format) = self.format.or(exported) {
+            let text = decoded.as_ref().map_or(bytes, |it| it.text.as_bytes());
+            // A key that was not edited keeps its bytes, which may have line breaks or be a NaN.
+            let is_unedited = self.part == Part::Key
+                && text != bytes
+                && format.decode(bytes).is_some_and(|it| it.as_bytes() == text);
+            if !is_unedited {
+                let name = self.part.name();
+                let encoded = format
+                    .encode(text)
+                    .map_err(|why| format!("the {name} {why}"))?;
+                self.set(record, encoded);
+            }
+            return Ok(Applied::AsGiven);
+        }
         if let Some(json) = decoded {
             return self.encode_again(record, &json);
         }

@@ -93,6 +93,8 @@ pub fn search(
     for id in ids {
         let store = tables.of(&search.topic, id);
         let finding = read(&store, &keys, is_wanted)?;
+        let observations = report.observations.get_or_insert_default();
+        observations.add(&finding.observations);
         if finding.is_clean() {
             continue;
         }

@@ -1,35 +1,131 @@
 //! Decides whether a stored key is the one that a search means, or may be.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::OnceLock;
+
 use ottla_protocol::schema_id::SchemaId;
 use serde_json::Value;
 
-use super::Search;
+use super::forms::{ids_of_stored, ids_of_typed};
 use super::protobuf::{normalized, split_indexes};
+use super::{KeyForm, KeyNumber, Search};
 
 /// A longer key is not parsed.
 const PARSED_BYTES_MAX: usize = 64 << 10;
 const SHOWN_BYTES_MAX: usize = 200;
 
+/// A search builds its index on first use, so that the time for a record does not grow with the
+/// number of keys. Its keys must not change afterwards.
+#[derive(Clone, Debug, Default)]
+pub struct LazyIndex(OnceLock<Box<Index>>);
+
+/// A `usize` is a position in [`Search::keys`].
+#[derive(Clone, Debug, Default)]
+struct Index {
+    by_bytes: BTreeMap<Vec<u8>, Vec<usize>>,
+    by_json: BTreeMap<String, Vec<usize>>,
+    by_id: BTreeMap<String, Vec<KeyNumber>>,
+    /// The encodings that begin with a schema id.
+    with_schema_id: BTreeMap<KeyNumber, Vec<usize>>,
+    guids: Vec<SchemaId>,
+    protobuf_messages: BTreeSet<String>,
+}
+
+impl Index {
+    fn of(search: &Search) -> Index {
+        let mut index = Index::default();
+        for (at, key) in search.keys.iter().enumerate() {
+            index.by_bytes.entry(key.clone()).or_default().push(at);
+            let as_string = str::from_utf8(key).ok().map(Value::from);
+            let meanings = [as_string, serde_json::from_slice(key).ok(), meaning(key)];
+            for json in meanings.into_iter().flatten() {
+                index.by_json.entry(canonical(json)).or_default().push(at);
+            }
+            if at >= search.bare_from.unwrap_or(0) {
+                continue;
+            }
+            let number = search.key_number(at);
+            index.with_schema_id.entry(number).or_default().push(at);
+            if let Some(id @ SchemaId::Guid(_)) = id_of(key).filter(|it| !index.guids.contains(it))
+            {
+                index.guids.push(id);
+            }
+            if search.has_protobuf {
+                index.protobuf_messages.extend(protobuf_message(key, None));
+            }
+        }
+        for (number, typed) in search.typed.iter().enumerate() {
+            for id in BTreeSet::from_iter(ids_of_typed(typed)) {
+                index.by_id.entry(id).or_default().push(number);
+            }
+        }
+        index
+    }
+}
+
 impl Search {
+    fn index(&self) -> &Index {
+        self.index.0.get_or_init(|| Box::new(Index::of(self)))
+    }
+
+    /// Returns the key that has the encoding at `index`.
+    pub fn key_number(&self, index: usize) -> KeyNumber {
+        self.key_numbers.get(index).copied().unwrap_or(0)
+    }
+
+    /// Returns the indexes of the encodings with these bytes.
+    pub(super) fn encodings(&self, key: &[u8]) -> &[usize] {
+        self.index().by_bytes.get(key).map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the keys that the user has written as this text.
+    pub(super) fn keys_with_id(&self, id: &str) -> &[KeyNumber] {
+        self.index().by_id.get(id).map_or(&[], Vec::as_slice)
+    }
+
+    /// For an encoding without its schema id, returns the bytes that it lacks in each schema.
+    pub fn missing_prefixes(&self, index: usize) -> impl Iterator<Item = &[u8]> {
+        let is_bare = self.bare_from.is_some_and(|it| index >= it);
+        let all = self.index().with_schema_id.get(&self.key_number(index));
+        let all = all.filter(|_| is_bare).into_iter().flatten();
+        all.filter_map(move |at| self.keys[*at].strip_suffix(&self.keys.get(index)?[..]))
+    }
+
     /// Whether a record with the encoding at `index`, and with this schema id in its header, has
     /// the key. With another version of the schema, the same bytes can be another key.
     pub(super) fn is_meant(&self, index: usize, header: Option<&[u8]>) -> bool {
-        let Some(bare_from) = self.bare_from.filter(|it| index >= *it) else {
-            return true;
-        };
-        let ids = self.keys[..bare_from].iter();
-        let mut ids = ids.filter_map(|it| it.strip_suffix(&self.keys[index][..]));
         let stored = header.and_then(id_of);
-        stored.is_some() && ids.any(|id| id_of(id) == stored)
+        self.bare_from.is_none_or(|it| index < it)
+            || stored.is_some() && self.missing_prefixes(index).any(|it| id_of(it) == stored)
     }
 
-    /// Returns why a key that does not count may still be the one that the user means.
+    pub(super) fn form_of(&self, key: &[u8], header: Option<&[u8]>) -> KeyForm {
+        let is_known = |id| self.schema_ids.as_ref().is_some_and(|it| it.contains(&id));
+        match id_of(key) {
+            _ if header.is_some() => KeyForm::Schema,
+            Some(SchemaId::Number(id)) if is_known(id) => KeyForm::Schema,
+            _ => KeyForm::of(key),
+        }
+    }
+
+    /// Returns the keys whose id a stored key that does not count has in another form.
+    pub(super) fn spelled_as(&self, key: &[u8], header: Option<&[u8]>) -> Vec<KeyNumber> {
+        if self.schema_ids.is_none() || self.form_of(key, header) == KeyForm::Schema {
+            return Vec::new();
+        }
+        let ids = ids_of_stored(key);
+        let numbers = ids.iter().flat_map(|id| self.keys_with_id(id));
+        numbers.copied().collect()
+    }
+
+    /// Returns why a key that does not count may still be one that the user means.
     pub fn other_encoding(&self, key: &[u8], header: Option<&[u8]>) -> Option<String> {
         let known = self.schema_ids.as_ref()?;
-        let with_ids = || self.keys.iter().take(self.bare_from.unwrap_or(0));
+        let index = self.index();
+        let is_long = self.has_long_keys && header.is_none() && key.len() == size_of::<i64>();
         let unknown = id_of(header.unwrap_or(key)).filter(|id| match id {
-            SchemaId::Number(number) => *number > 0 && !known.contains(number),
-            SchemaId::Guid(_) => with_ids().all(|own| id_of(own) != Some(*id)),
+            SchemaId::Number(number) => *number > 0 && !known.contains(number) && !is_long,
+            SchemaId::Guid(_) => !index.guids.contains(id),
         });
         if let Some(id) = unknown {
             return Some(format!(
@@ -37,27 +133,29 @@ impl Search {
                  --key-schema; otherwise give its exact bytes with --base64"
             ));
         }
-        let same_in = |format: &str| {
-            let shown = key[..key.len().min(SHOWN_BYTES_MAX)].escape_ascii();
-            format!("the key {shown} is the same in {format}: forget it too, with --base64")
-        };
-        let mut bare = self.keys.iter().skip(self.bare_from.unwrap_or(usize::MAX));
-        if header.is_none() && bare.any(|own| own == key) {
-            return Some(same_in("its bytes, but has no schema id"));
-        }
-        if self.has_protobuf
-            && with_ids().any(|own| is_same_message(own, key, header) == Some(true))
+        let is_bare = |at: &usize| self.bare_from.is_some_and(|it| *at >= it);
+        let format = if header.is_none() && self.encodings(key).iter().any(is_bare) {
+            "its bytes, but has no schema id"
+        } else if self.has_protobuf
+            && protobuf_message(key, header).is_some_and(|it| index.protobuf_messages.contains(&it))
         {
-            return Some(same_in("Protobuf"));
-        }
-        let stored = meaning(key)?;
-        let is_similar = |own: &Vec<u8>| {
-            own != key
-                && (stored.as_str().map(str::as_bytes) == Some(own)
-                    || serde_json::from_slice::<Value>(own).is_ok_and(|own| own == stored)
-                    || meaning(own).as_ref() == Some(&stored))
+            "Protobuf"
+        } else if self.is_same_in_json(key) {
+            "JSON"
+        } else if !self.spelled_as(key, header).is_empty() {
+            "another form"
+        } else {
+            return None;
         };
-        self.keys.iter().any(is_similar).then(|| same_in("JSON"))
+        let shown = key[..key.len().min(SHOWN_BYTES_MAX)].escape_ascii();
+        Some(format!(
+            "the key {shown} is the same in {format}: forget it too, with --base64"
+        ))
+    }
+
+    pub(super) fn is_same_in_json(&self, key: &[u8]) -> bool {
+        let same = meaning(key).and_then(|it| self.index().by_json.get(&canonical(it)));
+        same.is_some_and(|all| all.iter().any(|at| self.keys[*at] != key))
     }
 }
 
@@ -65,14 +163,18 @@ fn id_of(bytes: &[u8]) -> Option<SchemaId> {
     SchemaId::split(bytes).map(|(id, _)| id)
 }
 
-/// Returns `None` unless both keys are Protobuf with the same schema.
-fn is_same_message(own: &[u8], key: &[u8], header: Option<&[u8]>) -> Option<bool> {
-    let (own_id, own) = SchemaId::split(own).filter(|_| key.len() <= PARSED_BYTES_MAX)?;
-    let (_, stored) = SchemaId::split(header.unwrap_or(key)).filter(|it| it.0 == own_id)?;
-    let (own_indexes, own) = split_indexes(own)?;
-    let (indexes, rest) = split_indexes(stored)?;
-    let stored = header.map_or(rest, |_| key);
-    Some(indexes == own_indexes && normalized(stored, 0)? == normalized(own, 0)?)
+/// Returns a text that is equal for all encodings of a Protobuf key with one schema.
+fn protobuf_message(key: &[u8], header: Option<&[u8]>) -> Option<String> {
+    let framed = SchemaId::split(header.unwrap_or(key));
+    let (id, rest) = framed.filter(|_| key.len() <= PARSED_BYTES_MAX)?;
+    let (indexes, rest) = split_indexes(rest)?;
+    let fields = normalized(header.map_or(rest, |_| key), 0)?;
+    Some(format!("{id} {indexes:?} {fields:?}"))
+}
+
+fn canonical(mut json: Value) -> String {
+    json.sort_all_objects();
+    json.to_string()
 }
 
 /// Parses a key that is a JSON object or string, without a schema id and Connect's envelope.

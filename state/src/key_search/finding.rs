@@ -1,15 +1,20 @@
-//! Looks for a key in record batches.
+//! Looks for keys in record batches.
+
+use std::collections::BTreeSet;
 
 use ottla_protocol::batch::RecordBatchView;
 use ottla_protocol::record::{RecordError, RecordLimits, RecordRef, Records};
 use ottla_protocol::schema_id::Part;
 
-use super::{FORGET_HEADER, Gone, Hit, KeyOffsets, Place, Search, Status};
+use super::observations::sample;
+use super::{FORGET_HEADER, Gone, Hit, KeyNumber, KeyOffsets, Observations, Place, Search, Status};
 
-/// What some files have of a key.
+/// What some files have of the keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Finding {
     pub values: u64,
+    /// The keys that have those values.
+    pub keys: BTreeSet<KeyNumber>,
     pub last_values: KeyOffsets,
     /// The last tombstones with [`FORGET_HEADER`] outside transactions.
     pub tombstones: KeyOffsets,
@@ -17,6 +22,7 @@ pub struct Finding {
     pub newest_ms: i64,
     /// Why there may be further values.
     pub doubt: Option<String>,
+    pub observations: Observations,
 }
 
 fn raise(offsets: &mut KeyOffsets, key: usize, offset: i64) {
@@ -35,6 +41,8 @@ impl Finding {
 
     pub fn add(&mut self, other: &Finding) {
         self.values += other.values;
+        self.keys.extend(&other.keys);
+        self.observations.add(&other.observations);
         self.newest_ms = self.newest_ms.max(other.newest_ms);
         other.doubt.iter().for_each(|why| self.add_doubt(why));
         for (key, offset) in &other.last_values {
@@ -75,24 +83,75 @@ impl Finding {
         let mut records = Records::of(batch, limits)?;
         while let Some(record) = records.next_ref() {
             let record = record?;
-            let Some(key) = record.key() else { continue };
-            let header = id_header(&record);
-            let is_marked = || record.headers().any(|it| it.0 == FORGET_HEADER.as_bytes());
-            match (search.keys.iter().position(|it| it == key), record.value()) {
-                (Some(index), Some(_)) if search.is_meant(index, header) => {
-                    self.values += 1;
-                    raise(&mut self.last_values, index, record.offset.0);
+            self.read_headers(search, &record);
+            match (record.key(), record.value()) {
+                (Some(key), Some(_)) => self.read_value(search, key, &record),
+                (Some(key), None) => {
+                    self.read_tombstone(search, key, &record, batch.is_transactional());
                 }
-                (Some(index), None) if !batch.is_transactional() && is_marked() => {
-                    raise(&mut self.tombstones, index, record.offset.0);
-                }
-                (_, Some(_)) if self.doubt.is_none() => {
-                    self.doubt = search.other_encoding(key, header);
-                }
-                _ => {}
+                (None, _) => {}
             }
         }
         Ok(())
+    }
+
+    fn read_value(&mut self, search: &Search, key: &[u8], record: &RecordRef<'_>) {
+        let header = id_header(record);
+        let seen = &mut self.observations;
+        let form = search.form_of(key, header);
+        seen.forms.entry(form).or_insert_with(|| sample(key));
+        let encodings = search.encodings(key).iter();
+        let mut meant = encodings
+            .filter(|it| search.is_meant(**it, header))
+            .peekable();
+        if meant.peek().is_some() {
+            self.values += 1;
+            for index in meant {
+                self.keys.insert(search.key_number(*index));
+                raise(&mut self.last_values, *index, record.offset.0);
+            }
+            return;
+        }
+        let numbers = search.spelled_as(key, header);
+        if !numbers.is_empty() && !search.is_same_in_json(key) {
+            for number in numbers {
+                let spelling = seen.other_spellings.entry(number);
+                spelling.or_insert_with(|| sample(key));
+            }
+        }
+        if self.doubt.is_none() {
+            self.doubt = search.other_encoding(key, header);
+        }
+    }
+
+    fn read_tombstone(
+        &mut self,
+        search: &Search,
+        key: &[u8],
+        record: &RecordRef<'_>,
+        is_transactional: bool,
+    ) {
+        let own_headers = [FORGET_HEADER, Part::Key.header()].map(str::as_bytes);
+        for index in search.encodings(key) {
+            if !is_transactional && record.headers().any(|it| it.0 == FORGET_HEADER.as_bytes()) {
+                raise(&mut self.tombstones, *index, record.offset.0);
+            }
+            let number = search.key_number(*index);
+            self.observations.deleted.insert(number);
+            if record.headers().any(|it| !own_headers.contains(&it.0)) {
+                self.observations.deleted_with_headers.insert(number);
+            }
+        }
+    }
+
+    fn read_headers(&mut self, search: &Search, record: &RecordRef<'_>) {
+        let texts = record.headers().filter_map(|it| str::from_utf8(it.1?).ok());
+        for number in texts.flat_map(|text| search.keys_with_id(text)) {
+            let own = record.key().map_or(&[][..], |key| search.encodings(key));
+            if own.iter().all(|it| search.key_number(*it) != *number) {
+                self.observations.in_headers.insert(*number);
+            }
+        }
     }
 
     /// Returns where tombstones must be to remove the values, if none below `lowest` does.
@@ -106,6 +165,7 @@ impl Finding {
     pub fn hits(&self, place: Place, location: &str, gone: Gone, note: &str) -> Vec<Hit> {
         let has = (self.values > 0).then(|| Hit {
             gone,
+            keys: self.keys.clone(),
             ..Hit::new(place, location, Status::Has(self.values), note)
         });
         let doubt = self
@@ -160,6 +220,35 @@ mod tests {
                 assert!(at < 12 || !find(b"k", None, &bytes[..at]).is_clean());
             }
         }
+    }
+
+    #[test]
+    fn each_of_several_keys_has_its_own_values_spellings_and_remains() {
+        let typed = ["1", "2", "3", "4", "5"];
+        let search = Search {
+            keys: typed.map(Vec::from).into(),
+            key_numbers: (0..5).collect(),
+            typed: typed.map(String::from).into(),
+            schema_ids: Some([].into()),
+            ..Search::default()
+        };
+        let long = 2_i64.to_be_bytes();
+        let mut batch = BatchBuilder::new();
+        batch.append(1, Some(b"1"), Some(b"v"), &[(b"customer", Some(b"1"))]);
+        batch.append(1, Some(&long), Some(b"v"), &[]);
+        batch.append(1, Some(b"3"), None, &[(b"name", Some(b"Anna"))]);
+        batch.append(1, Some(b"4"), None, &[(FORGET_HEADER.as_bytes(), None)]);
+        batch.append(1, None, Some(b"v"), &[(b"customer", Some(b"5"))]);
+        let mut finding = Finding::default();
+        let batch = batch.build().unwrap();
+        finding.read(&search, batch.bytes(), RecordLimits::default());
+        assert_eq!(finding.keys, [0].into());
+        assert!(finding.doubt.is_some());
+        let seen = finding.observations;
+        assert_eq!(seen.other_spellings, [(1, long.to_vec())].into());
+        assert_eq!(seen.deleted, [2, 3].into());
+        assert_eq!(seen.deleted_with_headers, [2].into());
+        assert_eq!(seen.in_headers, [4].into());
     }
 
     #[test]

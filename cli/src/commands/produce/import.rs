@@ -15,6 +15,7 @@ use ottla_protocol::schema_id::Part;
 use ottla_registry::import::{Applied, Rule, id_of};
 
 use super::csv_input::CsvInput;
+use super::deletions::Deletions;
 use super::input::{Line, LineEndings, lines_of_stdin};
 use super::json_input::JsonInput;
 use super::limits::Limits;
@@ -46,6 +47,7 @@ struct Import<'a> {
     invalid: u64,
     partitions: ExportedPartitions,
     scattered: ScatteredKeys,
+    deletions: Deletions,
     keeps_partitions: bool,
     /// Whether the newest records of the scattered keys were written last.
     is_ordered: bool,
@@ -65,9 +67,10 @@ pub(super) fn run(
     client: &ClientArgs,
 ) -> Outcome {
     let subjects = RemoteSubjects::new(client);
+    let formats = std::mem::take(&mut template.formats);
     let rules = PARTS.map(|part| {
         let named = template.encoders[part as usize].take();
-        Rule::new(&subjects, &args.topic, part, named, "--no-encode")
+        Rule::new(&subjects, &args.topic, part, named, "--no-encode").with_format(formats.of(part))
     });
     let mut import = Import {
         args,
@@ -79,6 +82,7 @@ pub(super) fn run(
         invalid: 0,
         partitions: ExportedPartitions::default(),
         scattered: ScatteredKeys::default(),
+        deletions: Deletions::default(),
         keeps_partitions: true,
         is_ordered: true,
         announced: Vec::new(),
@@ -98,6 +102,12 @@ pub(super) fn run(
     import.write_checked()?;
     if let Some(warning) = import.scattered.warning(import.is_ordered) {
         notice!("warning: {warning}");
+    }
+    if let count @ 1.. = import.deletions.count() {
+        notice!(
+            "the import deletes {}: a null value or an empty CSV cell is a tombstone",
+            counted(count, "key")
+        );
     }
     Ok(())
 }
@@ -279,6 +289,7 @@ impl Import<'_> {
         if !self.keeps_partitions && is_exported(&record) {
             record.partition = -1;
         }
+        self.deletions.note(&record);
         self.sender.add(number, record)
     }
 

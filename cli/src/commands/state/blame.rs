@@ -21,7 +21,7 @@ pub(crate) struct BlameArgs {
 }
 
 pub(super) fn run(args: &BlameArgs, client: &ClientArgs) -> Outcome {
-    let (mut session, cut, keys) = args.of.open(client)?;
+    let (mut session, cut, keys) = args.of.open(args.values.formats, client)?;
     let mut codec = args.values.decoder(&session, client);
     let mut cluster = session.another_cluster();
     let keys = slices(&keys);

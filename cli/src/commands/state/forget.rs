@@ -1,203 +1,160 @@
-//! `ottla state forget`: the arguments, the output and the exit codes of [`ottla_admin::forget`].
+//! `ottla state forget`: the arguments, the steps and the exit codes of [`ottla_admin::forget`].
 
 mod ambiguity;
+mod keys;
+mod report;
+
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
-use ottla_admin::forget::{Plan, Survey, UNSEEN};
-use ottla_client::producer::Producer;
-use ottla_protocol::schema_id::{Part, SchemaId};
-use ottla_registry::bodies::SchemaText;
-use ottla_registry::encoder::Encoder;
-use ottla_schema::Format;
-use ottla_state::key_search::{Hit, Scope, Search, Status};
+use ottla_admin::forget::Erasure;
+use ottla_state::key_search::{MANY_KEYS_LEVEL, Search, Status};
 use ottla_state::time_text;
 
-use super::read::{decoded, key_encodings};
 use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::http::path_segment;
-use crate::output::{OutputFormat, notice, table};
-use crate::registry::Registry;
-use crate::registry::archived::Schemas;
-use crate::registry::encoding::KeySchemaArgs;
-
-const OVERDUE: &str = "overdue: the table lags, or another key has the same values in its columns";
+use crate::files;
+use crate::output::{OutputFormat, notice, put};
+use keys::KeysArgs;
+use report::Row;
 
 #[derive(Debug, Args)]
 pub(crate) struct ForgetArgs {
-    /// Name of the topic; deleted topics of this name are searched too
+    /// Name of the topic, or several names with commas; deleted topics of these names are searched
+    /// too
     topic: String,
-    /// The key
-    #[arg(allow_negative_numbers = true)]
-    key: String,
-    /// The key is given in base64, and only these exact bytes count
-    #[arg(long, conflicts_with = "key_schema")]
-    base64: bool,
     #[command(flatten)]
-    schema: KeySchemaArgs,
+    keys: KeysArgs,
     /// Write the tombstones, and have them compacted as soon as the topic's settings allow
     #[arg(short, long)]
     yes: bool,
-    /// Succeed only if every place was reached, and none has a value of the key
+    /// Succeed only if every place was reached, and none has a value of a key
     #[arg(long, conflicts_with = "yes")]
     check: bool,
+    /// Write a receipt as JSON to this new file, or with - print it instead of the table
+    #[arg(long, value_name = "FILE")]
+    receipt: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    List,
+    Erase,
+    Check,
 }
 
 impl ForgetArgs {
-    fn search(&self, client: &ClientArgs) -> Outcome<Search> {
-        let typed = decoded(&self.key, self.base64)?;
-        let encoders = self.schema.encoders(client, || Schemas::Registry)?;
-        let encoders = ambiguity::unambiguous(encoders, &typed)?;
-        let mut keys = key_encodings(&encoders, &typed, Encoder::encode)?;
-        keys.extend(with_guids(&keys, &self.topic, client)?);
-        let bare_from = (!keys.is_empty()).then_some(keys.len());
-        keys.extend(key_encodings(&encoders, &typed, Encoder::encode_bare)?);
-        if keys.is_empty() {
-            keys.push(typed);
+    fn mode(&self) -> Mode {
+        match (self.yes, self.check) {
+            (true, _) => Mode::Erase,
+            (_, true) => Mode::Check,
+            _ => Mode::List,
         }
-        // A version into which the key does not fit may have it under other field names.
-        let fits = |one: &&Encoder| {
-            keys.iter()
-                .any(|key| key.starts_with(&SchemaId::prefix(one.id)))
-        };
-        Ok(Search {
-            topic: self.topic.clone(),
-            schema_ids: (!self.base64)
-                .then(|| encoders.iter().filter(fits).map(|it| it.id).collect()),
-            keys,
-            bare_from,
-            has_protobuf: encoders
-                .iter()
-                .any(|it| it.schema.format() == Format::Protobuf),
-            scope: Scope::Disks,
-            drops_unused: self.yes || self.check,
-        })
     }
-}
 
-/// Returns the encoded keys with the GUIDs of their schemas instead of the ids.
-fn with_guids(keys: &[Vec<u8>], topic: &str, client: &ClientArgs) -> Outcome<Vec<Vec<u8>>> {
-    let mut all = Vec::new();
-    if keys.is_empty() {
-        return Ok(all);
+    fn topics(&self) -> Outcome<Vec<&str>> {
+        let mut topics = Vec::new();
+        for topic in self.topic.split(',').map(str::trim) {
+            if topic.is_empty() {
+                return Err(Fault::usage("the name of a topic is empty"));
+            }
+            if !topics.contains(&topic) {
+                topics.push(topic);
+            }
+        }
+        Ok(topics)
     }
-    let registry = Registry::find(client, client.timeout)?;
-    let subject = path_segment(&Part::Key.subject(topic));
-    for (id, rest) in keys.iter().filter_map(|key| SchemaId::split(key)) {
-        // Without the GUID, the search reports the keys that have one as uncertain.
-        let found = registry.get::<SchemaText>(&format!("/schemas/ids/{id}?subject={subject}"));
-        let guid = found.ok().and_then(|it| it.guid);
-        all.extend(guid.map(|guid| [&[1], &guid.as_bytes()[..], rest].concat()));
-    }
-    Ok(all)
 }
 
 pub(super) fn run(args: &ForgetArgs, client: &ClientArgs) -> Outcome {
-    let search = args.search(client)?;
+    let mode = args.mode();
+    let topics = args.topics()?;
+    let keys = args.keys.read(&topics, client)?;
+    let prints_receipt = args.receipt.as_deref() == Some(Path::new("-"));
+    let path = args.receipt.as_deref().filter(|_| !prints_receipt);
+    let draft = path.map(files::draft_of).transpose()?;
     let mut cluster = client.connect()?;
-    let survey = Survey::of(&mut cluster, &search)?;
-    let plan = Plan::of(&survey);
-    if args.yes {
-        plan.apply(&mut cluster, Producer::new(client.connect()?), &search)?;
+    if keys.all.len() > 1 && cluster.feature_level()? < MANY_KEYS_LEVEL {
+        notice!(
+            "below feature level {MANY_KEYS_LEVEL}, the brokers read a topic once for each key"
+        );
     }
-    let lacks_plan = |hit: &Hit| args.check && plan.is_needed_for(hit);
-    let gone_ms = |hit: &Hit| plan.gone_ms(&survey, hit).filter(|_| !lacks_plan(hit));
-    let values = |hit: &Hit| match hit.status {
-        Status::Has(count) => Some(count),
-        _ => None,
-    };
-    let table = table! {
-        for (broker, hit) in &survey.hits;
-        "place" => hit.place.name(),
-        "broker" => broker,
-        "status" => hit.status.name(),
-        "values" => values(hit),
-        "gone_by" => gone_ms(hit).map(time_text),
-        "waits_for" => match hit {
-            _ if lacks_plan(hit) => "this command with --yes",
-            _ if plan.is_overdue(&survey, hit) => OVERDUE,
-            _ => &hit.note,
-        },
-        "location" => hit.location,
-    };
-    if !table.is_empty() || !matches!(client.output, OutputFormat::Table) {
+    // All topics are searched first, so that a wrong name or key is refused before any write.
+    let mut erasures = Vec::new();
+    for topic in topics {
+        let search = Search {
+            topic: topic.to_owned(),
+            has_protobuf: keys.has_protobuf,
+            drops_unused: mode != Mode::List,
+            ..Search::default()
+        };
+        erasures.push(Erasure::plan(&mut cluster, &search, &keys.all)?);
+    }
+    for (at, erasure) in erasures.iter().enumerate().filter(|_| mode == Mode::Erase) {
+        erasure.apply(&mut cluster).inspect_err(|_| {
+            for done in &erasures[..at] {
+                notice!("{}: its tombstones were written", done.topic);
+            }
+        })?;
+    }
+
+    let table = report::table(&erasures, mode);
+    if !prints_receipt && (!table.is_empty() || client.output != OutputFormat::Table) {
         table.print(client.output);
     }
-    if table.is_empty() {
-        notice!("no value of the key was found");
+    report::print_notices(&erasures, &keys.all, mode);
+    let rows = Vec::from_iter(erasures.iter().flat_map(|it| report::rows(it, mode)));
+    let outcome = verdict(&rows, keys.all.len(), mode);
+    if args.receipt.is_some() {
+        let receipt = report::receipt(&erasures, &keys.all, mode, &outcome);
+        match draft.zip(path) {
+            None => _ = put(&format!("{receipt:#}\n")),
+            Some((mut draft, path)) => writeln!(draft, "{receipt:#}")
+                .and_then(|()| draft.as_file().sync_all())
+                .and_then(|()| draft.persist_noclobber(path).map_err(|it| it.error))
+                .map(drop)
+                .map_err(|error| files::not_made(path, &error))?,
+        }
     }
-    print_coverage(&survey);
-    print_plan(&plan, args.yes);
+    outcome
+}
 
-    let hits = || survey.hits.iter().map(|it| &it.1);
-    let places = |is_meant: &dyn Fn(&Hit) -> bool| {
-        let count = hits().filter(|it| is_meant(it)).count() as u64;
+fn verdict(rows: &[Row<'_>], key_count: usize, mode: Mode) -> Outcome {
+    let places = |is_meant: &dyn Fn(&Row<'_>) -> bool| {
+        let count = rows.iter().filter(|it| is_meant(it)).count() as u64;
         (count > 0).then(|| counted(count, "place"))
     };
-    if let Some(places) = places(&|it| args.check && values(it).is_some()) {
-        return Err(Fault::new(
-            "E1780",
-            Exit::Unhealthy,
-            format!("the key still has a value in {places}"),
-        ));
+    let has_values = |it: &Row<'_>| matches!(it.hit.status, Status::Has(_));
+    if let Some(places) = places(&has_values).filter(|_| mode == Mode::Check) {
+        let what = match key_count {
+            1 => format!("the key still has a value in {places}"),
+            _ => format!("some keys still have a value in {places}"),
+        };
+        return Err(Fault::new("E1780", Exit::Unhealthy, what));
     }
-    let is_unknown = |it: &Hit| {
-        args.check || it.status == Status::NotReached || args.yes && it.status == Status::MayHave
+    let is_unknown = |it: &Row<'_>| match mode {
+        Mode::List => it.hit.status == Status::NotReached,
+        Mode::Erase => matches!(it.hit.status, Status::NotReached | Status::MayHave),
+        Mode::Check => true,
     };
     if let Some(places) = places(&is_unknown) {
-        return Err(Fault::new(
-            "E1781",
-            Exit::Partial,
-            format!("{places} could not be searched completely"),
-        ));
+        let what = format!("{places} could not be searched completely");
+        return Err(Fault::new("E1781", Exit::Partial, what));
     }
-    if let Some(places) = places(&|it| args.yes && gone_ms(it).is_none()) {
-        return Err(Fault::new(
-            "E1782",
-            Exit::Partial,
-            format!("no time is set for the removal from {places}"),
-        ));
+    if mode != Mode::Erase {
+        return Ok(());
     }
-    if let Some(time_ms) = hits().filter_map(gone_ms).max().filter(|_| args.yes) {
+    if let Some(places) = places(&|it| it.gone_ms.is_none()) {
+        let what = format!("no time is set for the removal from {places}");
+        return Err(Fault::new("E1782", Exit::Partial, what));
+    }
+    if let Some(time_ms) = rows.iter().filter_map(|it| it.gone_ms).max() {
         notice!(
             "the values will be gone by {}; confirm that with --check",
             time_text(time_ms)
         );
     }
     Ok(())
-}
-
-fn print_coverage(survey: &Survey) {
-    let mut searched = vec![counted(survey.brokers.len() as u64, "broker")];
-    searched.extend(survey.stores.iter().map(|scope| match scope {
-        Scope::Archive => "the archive with the tier".to_owned(),
-        _ => "the tables".to_owned(),
-    }));
-    notice!(
-        "searched: {}; the key index holds no values",
-        searched.join(", ")
-    );
-    notice!("not visible from here: {UNSEEN}");
-}
-
-fn print_plan(plan: &Plan, is_applied: bool) {
-    let partitions = &plan.compactions;
-    let noun = if partitions.len() == 1 {
-        "partition"
-    } else {
-        "partitions"
-    };
-    let list = Vec::from_iter(partitions.keys().map(ToString::to_string)).join(", ");
-    let tombstones = counted(plan.tombstones.len() as u64, "tombstone");
-    match (partitions.is_empty(), is_applied) {
-        (true, true) => notice!("nothing was written to the topic"),
-        (true, false) => {}
-        (false, true) => {
-            notice!("wrote {tombstones}, and requested the compaction of {noun} {list}")
-        }
-        (false, false) => {
-            notice!("--yes writes {tombstones}, and requests the compaction of {noun} {list}")
-        }
-    }
 }

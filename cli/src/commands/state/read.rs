@@ -23,6 +23,7 @@ use super::{ArchiveArgs, PrefixArgs, StateArgs, sqlite};
 use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
 use crate::fault::{Exit, Fault, Outcome};
+use crate::formats::FormatArgs;
 use crate::output::{OutputFormat, notice, put_bytes};
 use crate::registry::decoding::{ColumnSchemas, DecodeArgs};
 use crate::registry::encoding::KeySchemaArgs;
@@ -48,9 +49,13 @@ impl KeyArgs {
     /// version of its schema.
     pub(super) fn open(
         &self,
+        formats: FormatArgs,
         client: &ClientArgs,
     ) -> Outcome<(Session, ResolvedCut, Vec<Vec<u8>>)> {
-        let typed = decoded(&self.key, self.base64)?;
+        let typed = match self.base64 {
+            true => decoded(&self.key, true)?,
+            false => formats.key_bytes(&self.key)?,
+        };
         let (mut session, cut) = Session::reading_at(&self.archive, &self.state, client)?;
         let encoders = self.schema.encoders(client, || session.schemas(client))?;
         if encoders.is_empty() {
@@ -200,8 +205,9 @@ pub(super) fn decoded(text: &str, is_base64: bool) -> Outcome<Vec<u8>> {
 }
 
 pub(super) fn get(args: &GetArgs, client: &ClientArgs) -> Outcome {
-    let selection = args.select.parse(&args.of.archive)?;
-    let (mut session, cut, keys) = args.of.open(client)?;
+    let formats = args.destination.decode.formats;
+    let selection = args.select.parse(&args.of.archive, formats)?;
+    let (mut session, cut, keys) = args.of.open(formats, client)?;
     let mut decode = select::decode(&session, &cut, &selection, client);
     let value = session.ask(|brokers| selection.get(brokers, &cut, &slices(&keys), &mut decode))?;
     select::print_removed(value.removed);
@@ -248,7 +254,9 @@ pub(super) fn get(args: &GetArgs, client: &ClientArgs) -> Outcome {
 
 pub(super) fn dump(args: &DumpArgs, client: &ClientArgs) -> Outcome {
     let prefix = args.prefix.bytes()?;
-    let selection = args.select.parse(&args.archive)?;
+    let selection = args
+        .select
+        .parse(&args.archive, args.destination.decode.formats)?;
     let (mut session, cut) = Session::reading_at(&args.archive, &args.state, client)?;
     let mut decoder = args.destination.decoder(&session, client);
     let fill = |session: &mut Session, mut sink: Sink<'_>| {
@@ -269,6 +277,10 @@ pub(super) fn dump(args: &DumpArgs, client: &ClientArgs) -> Outcome {
     };
     let Destination { to, decode } = &args.destination;
     let (state, count) = match args.typed.export(to.as_ref(), decode.is_refused()) {
+        Some(_) if decode.formats.is_given() => {
+            let what = "--key-format and --value-format do not apply to Parquet or --typed";
+            return Err(Fault::usage(what));
+        }
         Some(export) => {
             session.catch_interrupt()?;
             let state = session.state(&cut, &prefix)?;
@@ -319,7 +331,7 @@ fn dump_typed(
 }
 
 pub(super) fn history(args: &HistoryArgs, client: &ClientArgs) -> Outcome {
-    let (mut session, cut, keys) = args.of.open(client)?;
+    let (mut session, cut, keys) = args.of.open(args.destination.decode.formats, client)?;
     let mut decoder = args.destination.decoder(&session, client);
     let level = session.another_cluster().map(|mut it| it.feature_level());
     let level = level.transpose()?.unwrap_or_default();

@@ -81,8 +81,14 @@ pub(super) fn run(args: &RevertArgs, client: &ClientArgs) -> Outcome {
     let keys = Keys::new(prefix, None);
     let mut revert = session.run(|brokers| Revert::plan(brokers, latest, &wanted, keys))?;
     diff::print_counts(&revert.diff, &revert.latest, &wanted);
+    if let Some(notice) = revert.forgotten_notice() {
+        log_notice(&notice);
+    }
     if revert.differing() == 0 {
-        log_notice("nothing to revert: the latest state already equals the requested state");
+        log_notice(match revert.forgotten {
+            0 => "nothing to revert: the latest state already equals the requested state",
+            _ => "nothing to revert: only forgotten keys differ",
+        });
         return Ok(());
     }
     warn(&mut session, topic, client)?;

@@ -14,6 +14,7 @@ use super::session::Session;
 use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
 use crate::fault::{Fault, Outcome};
+use crate::formats::FormatArgs;
 use crate::output::notice;
 use crate::registry::decoding::DecodeArgs;
 
@@ -33,12 +34,14 @@ pub(super) struct SelectArgs {
 }
 
 impl SelectArgs {
-    pub(super) fn parse(&self, from: &ArchiveArgs) -> Outcome<Selection> {
-        Ok(Selection {
+    pub(super) fn parse(&self, from: &ArchiveArgs, formats: FormatArgs) -> Outcome<Selection> {
+        let selection = Selection {
             fold: self.fold.clone(),
             filter: parse_conditions(&self.conditions)?,
             allows_partial: from.partial,
-        })
+            formats: formats.get(),
+        };
+        selection.checked().map_err(Fault::usage)
     }
 }
 
@@ -54,16 +57,18 @@ pub(super) struct FieldArgs {
     /// Ask no schema registry, and treat each value that is not JSON as one field
     #[arg(long)]
     no_decode: bool,
+    #[command(flatten)]
+    pub(super) formats: FormatArgs,
 }
 
 impl FieldArgs {
     /// Returns the decoder for a command that works with the fields of values.
     pub(super) fn decoder(&self, session: &Session, client: &ClientArgs) -> Decoder {
         if self.no_decode {
-            return Decoder::default();
+            return Decoder::default().with_formats(self.formats.get());
         }
         let decoder = DecodeArgs::ALWAYS.decoder_with(true, client, || session.schemas(client));
-        decoder.with_defaults(true)
+        decoder.with_defaults(true).with_formats(self.formats.get())
     }
 }
 

@@ -8,11 +8,12 @@ use ottla_client::cluster::Cluster;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::record::Record;
 use ottla_client::row;
-use ottla_state::topic::{Change, Diff, RecordPosition, ResolvedCut, State};
+use ottla_state::topic::{Change, Diff, Pages, RecordPosition, ResolvedCut, State};
 use ottla_state::{At, Brokers, StateError};
 
 use super::concurrent_writes;
 use super::transaction::Transaction;
+use crate::forget::is_erasure;
 use crate::writer::Writer;
 
 /// The keys that a revert covers. The default is all keys.
@@ -49,9 +50,13 @@ pub struct Revert {
     pub diff: Diff,
     /// The number of keys that were left out so far because they have changed since a preview.
     pub skipped: u64,
+    /// The number of keys that stay absent because they were forgotten. `diff` does not count them.
+    pub forgotten: u64,
     keys: Keys,
-    /// The hashes of those keys.
+    /// The hashes of the keys that have changed since a preview.
     newer: HashSet<u64>,
+    /// The hashes of the keys whose last record is the tombstone of an erasure.
+    erased: HashSet<u64>,
     hasher: RandomState,
     placement: Placement,
     stored: Vec<RecordPosition>,
@@ -71,15 +76,55 @@ impl Revert {
         keys: Keys,
     ) -> Outcome<Revert> {
         check_partitions(&wanted.cut, &latest.cut)?;
-        Ok(Revert {
+        let mut revert = Revert {
             diff: Diff::between(brokers, &latest, wanted)?,
             placement: Placement::new(brokers, &latest)?,
             latest,
             skipped: 0,
+            forgotten: 0,
             keys,
             newer: HashSet::new(),
+            erased: HashSet::new(),
             hasher: RandomState::new(),
             stored: Vec::new(),
+        };
+        revert.find_forgotten(brokers, wanted)?;
+        Ok(revert)
+    }
+
+    fn find_forgotten(&mut self, brokers: &mut dyn Brokers, wanted: &State) -> Outcome {
+        let partitions = 0..self.latest.cut.bases().len() as i32;
+        let tombstones = Vec::from_iter(partitions.map(|it| self.latest.tombstones(it).clone()));
+        let mut tombstones = Pages::of(&self.latest.cut, &tombstones).entries();
+        while let Some(entry) = tombstones.next(brokers)? {
+            if is_erasure(&entry) {
+                let key = row::of_entry(&entry).key;
+                self.erased.insert(self.hasher.hash_one(key));
+            }
+        }
+        if self.erased.is_empty() || self.diff.added == 0 {
+            return Ok(());
+        }
+        // The counts are shown before the first change, so they need a pass of their own.
+        let mut diff = Diff::between(brokers, &self.latest, wanted)?;
+        while let Some(change) = diff.next(brokers)? {
+            if self.restores_forgotten(&change) {
+                self.diff.added -= 1;
+                self.forgotten += u64::from(self.keys.has(key_of(&change)));
+            }
+        }
+        Ok(())
+    }
+
+    fn restores_forgotten(&self, change: &Change) -> bool {
+        change.before.is_none() && self.erased.contains(&self.hasher.hash_one(key_of(change)))
+    }
+
+    /// Returns the notice about the forgotten keys, if there are any.
+    pub fn forgotten_notice(&self) -> Option<String> {
+        let (topic, count) = (&self.latest.cut.topic, self.forgotten);
+        (count > 0).then(|| {
+            format!("the keys of \"{topic}\" that were forgotten stay absent ({count} found)")
         })
     }
 
@@ -117,7 +162,7 @@ impl Revert {
             .transpose()?;
         while let Some(change) = self.diff.next(brokers)? {
             let key = key_of(&change);
-            if !self.keys.has(key) {
+            if !self.keys.has(key) || self.restores_forgotten(&change) {
                 continue;
             }
             if self.newer.contains(&self.hasher.hash_one(key)) {

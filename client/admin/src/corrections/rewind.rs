@@ -104,6 +104,9 @@ fn revert(reads: &mut Reads<'_>, topic: &str, time_ms: i64) -> Outcome<Revert> {
         .state(reads.brokers, b"")?;
     let latest = reads.settled_state(topic)?;
     let revert = Revert::plan(reads.brokers, latest, &wanted, Keys::default())?;
+    if let Some(notice) = revert.forgotten_notice() {
+        reads.cluster.log_notice(&notice);
+    }
     if revert.differing() > 0 {
         if let Some(warning) = warning_if_uncompacted(reads.cluster, topic) {
             reads.cluster.log_notice(&format!("warning: {warning}"));

@@ -1,4 +1,4 @@
-//! Asks every broker and every store for the values of a key. One that gives no answer becomes a
+//! Asks every broker and every store for the values of keys. One that gives no answer becomes a
 //! hit, so a survey without hits has reached them all.
 
 use std::collections::BTreeSet;
@@ -11,7 +11,8 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::topic_name;
 use ottla_protocol::types::{BrokerId, TopicId};
 use ottla_state::key_search::{
-    CompactedLog, Hit, LEVEL, Place, Report, Scope, Search, Status, signed_ms,
+    CompactedLog, Hit, KeyNumber, LEVEL, Observations, Place, Report, Scope, Search, Status,
+    signed_ms,
 };
 use ottla_state::query::{Answer, PartitionQuery, Query, Reply, Request, Work};
 use ottla_state::{Brokers, Refusal, StateError};
@@ -22,6 +23,7 @@ pub struct Survey {
     /// The brokers and the stores that have answered.
     pub brokers: Vec<i32>,
     pub stores: Vec<Scope>,
+    pub observations: Observations,
     pub(super) logs: Vec<CompactedLog>,
     knows_topic: bool,
     began: Instant,
@@ -30,12 +32,13 @@ pub struct Survey {
 }
 
 impl Survey {
-    pub fn of(cluster: &mut Cluster, search: &Search) -> Outcome<Survey> {
+    pub(super) fn of(cluster: &mut Cluster, search: &Search) -> Outcome<Survey> {
         check(cluster, &search.topic)?;
         let mut survey = Survey {
             hits: Vec::new(),
             brokers: Vec::new(),
             stores: Vec::new(),
+            observations: Observations::default(),
             logs: Vec::new(),
             knows_topic: false,
             began: Instant::now(),
@@ -62,11 +65,23 @@ impl Survey {
         Ok(survey)
     }
 
+    pub fn keys_with_values(&self) -> BTreeSet<KeyNumber> {
+        let mut keys = BTreeSet::new();
+        for (_, hit) in &self.hits {
+            keys.extend(&hit.keys);
+            // A broker that names no keys is asked for only one.
+            if hit.keys.is_empty() && matches!(hit.status, Status::Has(_)) {
+                keys.insert(0);
+            }
+        }
+        keys
+    }
+
     pub(super) fn age_ms(&self) -> i64 {
         signed_ms(self.began.elapsed().as_millis())
     }
 
-    pub(super) fn now_ms(&self) -> i64 {
+    pub fn now_ms(&self) -> i64 {
         self.answered_ms
     }
 
@@ -88,6 +103,11 @@ impl Survey {
                     all.append(&mut report.brokers);
                     stores.append(&mut report.stores);
                     self.brokers.push(id);
+                    if report.observations.is_none() && search.schema_ids.is_some() {
+                        cluster.log_notice(&format!(
+                            "warning: broker {id} is too old to notice a key in another form"
+                        ));
+                    }
                     self.add(Some(id), report);
                 }
                 Err(error) if error.kind == ErrorKind::AccessDenied => return Err(error),
@@ -133,6 +153,8 @@ impl Survey {
     fn add(&mut self, broker: Option<i32>, report: Report) {
         self.knows_topic |= report.knows_topic;
         self.answered_ms = self.answered_ms.max(report.now_ms);
+        self.observations
+            .add(&report.observations.unwrap_or_default());
         self.logs.extend(report.logs);
         self.hits
             .extend(report.hits.into_iter().map(|it| (broker, it)));

@@ -29,7 +29,9 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
 
 pub(super) struct Bucket {
     clients: Clients,
+    service: Service,
     needs_checksums: AtomicBool,
+    has_seen_version: AtomicBool,
     prefix: Path,
     options: Options,
     retries: usize,
@@ -75,7 +77,9 @@ impl Bucket {
         Ok(Bucket {
             clients,
             retries: options.retries()?,
+            service,
             needs_checksums: AtomicBool::new(false),
+            has_seen_version: AtomicBool::new(false),
             prefix,
             options,
             call_timeout: timeout * TIMEOUTS_PER_CALL,
@@ -99,6 +103,18 @@ impl Bucket {
         }
     }
 
+    /// Google numbers the generations of all objects, so its responses say nothing about this.
+    pub(super) fn keeps_versions(&self) -> bool {
+        !matches!(self.service, Service::Google) && self.has_seen_version.load(Ordering::Relaxed)
+    }
+
+    /// Some stores give the version `null` to the objects of a bucket without versioning.
+    fn note_version(&self, version: Option<&str>) {
+        if version.is_some_and(|it| !["", "null"].contains(&it)) {
+            self.has_seen_version.store(true, Ordering::Relaxed);
+        }
+    }
+
     fn get(
         &self,
         path: &str,
@@ -118,6 +134,7 @@ impl Bucket {
                 }
                 other => other?,
             };
+            self.note_version(found.meta.version.as_deref());
             let size = found.meta.size.min(range.end).saturating_sub(range.start) as usize;
             let mut bytes = buffers.take(size);
             let mut body = found.into_stream();
@@ -141,7 +158,10 @@ impl Bucket {
                 let client = client.unwrap_or(&self.clients.usual);
                 let payload = chunks.iter().cloned().collect();
                 match client.put_opts(&path, payload, mode.clone().into()).await {
-                    Ok(_) => return Ok(Response::Done),
+                    Ok(stored) => {
+                        self.note_version(stored.version.as_deref());
+                        return Ok(Response::Done);
+                    }
                     Err(error)
                         if mode == PutMode::Create && failure::is_existing_object(&error) =>
                     {

@@ -18,7 +18,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::change::{Change, NoInputs};
-use crate::decode::{Decode, decoder};
+use crate::decode::{Decode, Format, decoder, formats};
 use crate::input::{Body, Path, Query, check_name, check_topic, within};
 use crate::members::consumer::{ConsumerState, Subscription};
 use crate::members::{Member, Members, start_member};
@@ -158,6 +158,10 @@ pub(crate) struct Poll {
     /// Decodes keys and values that have a schema id: as JSON with `json`, or as a string of that
     /// JSON with `text`.
     decode: Option<Decode>,
+    /// The format in which keys are stored.
+    key_format: Option<Format>,
+    /// The format in which values are stored.
+    value_format: Option<Format>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -194,7 +198,8 @@ pub(crate) async fn consume(
             .saturating_duration_since(Instant::now())
             .min(PORTION.wait);
         let topic = topic.clone();
-        let mut decoder = decoder(&node, poll.decode);
+        let mut decoder =
+            decoder(&node, poll.decode).with_formats(formats(poll.key_format, poll.value_format));
         let take = move |state: &mut ConsumerState| {
             let topic = Some(topic.as_str());
             let mut read = state

@@ -10,6 +10,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use ottla_admin::exported_partitions::{ExportedPartitions, ScatteredKeys, is_exported};
 use ottla_broker::observe::panics;
+use ottla_client::data_format::Formats;
 use ottla_client::error::Error;
 use ottla_client::producer::{DeliveryResult, Producer};
 use ottla_client::record::Record;
@@ -19,6 +20,7 @@ use ottla_registry::import::Rule;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::decode::{Format, formats};
 use crate::encode::{encode, encoder};
 use crate::idempotency::{Keys, Receipt};
 use crate::input::{Path, Query, Text, check_name};
@@ -49,6 +51,10 @@ pub(crate) struct ProduceOptions {
     /// With `false`, exported records that name no schema are stored as they are, also in a topic
     /// that has one.
     encode: Option<bool>,
+    /// Stores each key in this format, such as `long` for Kafka's LongSerializer.
+    key_format: Option<Format>,
+    /// The same for values.
+    value_format: Option<Format>,
 }
 
 impl ProduceOptions {
@@ -59,7 +65,9 @@ impl ProduceOptions {
         mut parsed: ProduceBody,
     ) -> Answer<ProduceBody> {
         let is_plain = |one: &Record| one.offset < 0 && one.decoded == Decoded::default();
+        let formats = formats(self.key_format, self.value_format);
         if self.key_schema.is_none()
+            && formats == Formats::default()
             && self.value_schema.is_none()
             && parsed.records.iter().all(is_plain)
         {
@@ -73,8 +81,14 @@ impl ProduceOptions {
         ];
         run_blocking(&node.schema_reads, move || {
             for (part, named, message) in parts {
+                if named.is_some() && formats.of(part).is_some() {
+                    let name = part.name();
+                    let detail = format!("{name}_schema and {name}_format exclude each other");
+                    return Err(Problem::usage(detail));
+                }
                 let named = named.map(|named| encoder(&user, &topic, part, &named, message));
-                let rule = Rule::new(&user, &topic, part, named.transpose()?, "?encode=false");
+                let rule = Rule::new(&user, &topic, part, named.transpose()?, "?encode=false")
+                    .with_format(formats.of(part));
                 // An unencoded record that returns to its own topic stays as it was.
                 let uses_subject =
                     |it: &Record| self.encode != Some(false) && it.offset >= 0 && it.topic != topic;

@@ -15,7 +15,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::change::Change;
-use crate::decode::{Decode, decoder};
+use crate::decode::{Decode, Format, decoder, formats};
 use crate::input::{Path, Query, check_name, within};
 use crate::members::worker::{Delivery, Queue, Receipt, WorkerState};
 use crate::members::{Member, Members, start_member};
@@ -47,6 +47,10 @@ pub(crate) struct Take {
     /// Decodes keys and values that have a schema id: as JSON with `json`, or as a string of that
     /// JSON with `text`.
     decode: Option<Decode>,
+    /// The format in which keys are stored.
+    key_format: Option<Format>,
+    /// The format in which values are stored.
+    value_format: Option<Format>,
     /// The name of the group's member that takes the records. By default, a user's requests for
     /// this group and topic share one member.
     worker: Option<String>,
@@ -127,7 +131,8 @@ pub(crate) async fn take(
     // Fetch in short steps, so that the worker can handle acknowledgements in between.
     let deliveries = loop {
         let wait = until.saturating_duration_since(Instant::now());
-        let mut decoder = decoder(&node, take.decode);
+        let mut decoder =
+            decoder(&node, take.decode).with_formats(formats(take.key_format, take.value_format));
         let step =
             move |state: &mut WorkerState| state.take(most, wait.min(PORTION.wait), &mut decoder);
         let put_back = |state: &mut WorkerState, taken: Answer<Vec<Delivery>>| {

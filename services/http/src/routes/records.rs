@@ -15,7 +15,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::sync::mpsc;
 
-use crate::decode::decoder;
+use crate::decode::{decoder, formats};
 use crate::input::{Path, Query, accepted, within};
 use crate::message::RecordSchema;
 use crate::problem::{Answer, Problem};
@@ -60,7 +60,8 @@ pub(crate) async fn page(
     Query(selection): Query<Selection>,
 ) -> Answer<Json<Page>> {
     let limit = within("limit", selection.limit.unwrap_or(100), 1..=u32::MAX)? as usize;
-    let decoder = decoder(&node, selection.decode);
+    let decoder = decoder(&node, selection.decode)
+        .with_formats(formats(selection.key_format, selection.value_format));
     let page_bytes = node.config.memory.bytes_for(Budget::HTTP_PAGE);
     node.with_client(move |cluster| {
         let mut scan = Scan::begin(cluster, decoder, topic, selection, ScanKind::Page)?;
@@ -111,7 +112,8 @@ pub(crate) async fn stream(
     }
     let busy = || format!("this broker already serves {} streams", node.streams.count);
     let permit = node.streams.try_take(busy)?;
-    let decoder = decoder(&node, selection.decode);
+    let decoder = decoder(&node, selection.decode)
+        .with_formats(formats(selection.key_format, selection.value_format));
     let begin = move |cluster| Scan::begin(cluster, decoder, topic, selection, ScanKind::Stream);
     let scan = node.with_client(begin).await?;
     let has_events = accepted(&headers).contains(EVENTS);

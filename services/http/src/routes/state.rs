@@ -27,7 +27,7 @@ use serde::Serialize;
 
 use self::params::{Between, Listing, Lookup, OfKey, When, is_on, topic_and_key};
 use super::records::NDJSON;
-use crate::decode::decoder;
+use crate::decode::{decoder, formats};
 use crate::field_changes::{FieldChanges, WithFields};
 use crate::input::{Path, Query, within};
 use crate::problem::{Answer, Problem};
@@ -95,7 +95,10 @@ pub(crate) async fn list(
     within("limit", params.limit.unwrap_or(1), 1..=u32::MAX)?;
     let (at, after) = params.start()?;
     let prefix = params.prefix()?;
-    let selection = params.select.parse(params.when.is_partial())?;
+    let selection = params.select.parse(
+        params.when.is_partial(),
+        formats(params.key_format, params.value_format),
+    )?;
     let cut = rebuild
         .resolve_cut(&topic, at, params.when.is_partial())
         .await?;
@@ -117,7 +120,8 @@ pub(crate) async fn list(
     if last.is_some() {
         rebuild.keep(&prefix, &selection, state);
     }
-    let mut decoder = decoder(&rebuild.node, params.decode);
+    let mut decoder = decoder(&rebuild.node, params.decode)
+        .with_formats(formats(params.key_format, params.value_format));
     if selection.fold.is_some() {
         let (lines, removed) = select::folded(rebuild, page, selection, decoder).await?;
         return Ok(head.removed_events(removed).with_body(NDJSON, lines));
@@ -146,11 +150,15 @@ pub(crate) async fn key(
     Query(params): Query<Lookup>,
     mut rebuild: Rebuild,
 ) -> Answer<Response> {
-    let (topic, key) = topic_and_key(&uri, params.base64.as_deref())?;
-    let selection = params.select.parse(params.when.is_partial())?;
+    let (topic, key) = topic_and_key(&uri, params.base64.as_deref(), params.key_format)?;
+    let selection = params.select.parse(
+        params.when.is_partial(),
+        formats(params.key_format, params.value_format),
+    )?;
     let cut = params.when.resolve(&topic, &mut rebuild).await?;
     let head = StateHeaders::of(&cut);
-    let mut decoder = decoder(&rebuild.node, params.decode);
+    let mut decoder = decoder(&rebuild.node, params.decode)
+        .with_formats(formats(params.key_format, params.value_format));
     let mut decode = select::decode(&rebuild.node, &cut, &selection);
     let found = rebuild.step(Step::Key, move |brokers| {
         let value = selection.get(brokers, &cut, &[&key], &mut decode)?;
@@ -193,7 +201,7 @@ pub(crate) async fn history(
     Query(params): Query<OfKey>,
     mut rebuild: Rebuild,
 ) -> Answer<Response> {
-    let (topic, key) = topic_and_key(&uri, params.base64.as_deref())?;
+    let (topic, key) = topic_and_key(&uri, params.base64.as_deref(), params.key_format)?;
     let cut = params.when.resolve(&topic, &mut rebuild).await?;
     let head = StateHeaders::of(&cut);
     let level = feature_level(&rebuild.node)?;
@@ -204,7 +212,8 @@ pub(crate) async fn history(
         .await?;
     let has_fields = is_on(params.fields.as_deref());
     let mut previous: Option<Vec<u8>> = None;
-    let mut decoder = decoder(&rebuild.node, params.decode);
+    let mut decoder = decoder(&rebuild.node, params.decode)
+        .with_formats(formats(params.key_format, params.value_format));
     let lines = rebuild.lines(move |brokers, piece| {
         decoder.begin_portion();
         while piece.len() < PIECE_BYTES
@@ -253,7 +262,8 @@ pub(crate) async fn diff(
         .with("ottla-added", diff.added)
         .with("ottla-changed", diff.changed)
         .with("ottla-removed", diff.removed);
-    let mut decoder = decoder(&rebuild.node, params.decode);
+    let mut decoder = decoder(&rebuild.node, params.decode)
+        .with_formats(formats(params.key_format, params.value_format));
     let lines = rebuild.lines(move |brokers, piece| {
         decoder.begin_portion();
         let _held_until_done = &permit;

@@ -1,5 +1,6 @@
 //! Decodes values and encodes them again, for the commands that change single fields.
 
+use ottla_client::data_format::DataFormat;
 use ottla_client::record::decoded::Decoded;
 use ottla_client::row;
 use ottla_client::value_codec::{Fields, ValueCodec};
@@ -45,6 +46,13 @@ impl ValueCodec for Decoder {
     }
 
     fn fields(&mut self, topic: &str, entry: &Entry) -> Fields {
+        if let Some((format, value)) = self.formats.value.zip(entry.record.value.as_deref()) {
+            if format.is_plain_text() || format == DataFormat::Json {
+                return Fields::NoSchema;
+            }
+            let json = format.decode(value);
+            return json.map_or(Fields::Undecodable, Fields::Json);
+        }
         let Some(framed) = Framed::of(entry).filter(|_| self.source.is_some()) else {
             return Fields::NoSchema;
         };
@@ -57,6 +65,9 @@ impl ValueCodec for Decoder {
     }
 
     fn encode_like(&mut self, topic: &str, like: &Entry, json: &str) -> Result<Vec<u8>, String> {
+        if let Some(format) = self.formats.value {
+            return format.encode(json.as_bytes());
+        }
         let framed = Framed::of(like).ok_or("the value has no schema id")?;
         let schema = self.schema(topic, framed.id, Part::Value);
         let schema = schema.ok_or_else(|| format!("schema {} is unavailable", framed.id))?;

@@ -1,15 +1,15 @@
-//! Counts the rows of a key in a Parquet file, including the rows that a table has deleted.
+//! Counts the rows of keys in a Parquet file, including the rows that a table has deleted.
 //!
 //! The file may be of an earlier table with other field ids, so columns are found by name. A key
 //! with a schema is written as a row and read back, which gives it the form that it has in a table.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::record::{RecordLimits, Records};
-use ottla_state::key_search::{Finding, Search};
+use ottla_state::key_search::{Finding, KeyNumber, Search};
 use parquet::file::reader::{FileReader as _, SerializedFileReader};
 use parquet::record::{Field, Row};
 use parquet::schema::types::Type;
@@ -23,7 +23,9 @@ type Leaves = BTreeMap<String, Option<Vec<u8>>>;
 
 pub struct KeySearch {
     search: Search,
-    forms: Vec<Leaves>,
+    forms: BTreeMap<KeyNumber, BTreeSet<Leaves>>,
+    /// The same forms, grouped by their paths.
+    by_paths: BTreeMap<Vec<String>, BTreeMap<Leaves, Vec<KeyNumber>>>,
     /// The user means exact bytes that are text, which a table never decodes.
     is_plain: bool,
     is_decoded: bool,
@@ -32,69 +34,100 @@ pub struct KeySearch {
 impl KeySearch {
     pub fn new(search: &Search, schemas: &mut dyn Schemas) -> Result<KeySearch, Error> {
         let raw = |key: &Vec<u8>| Leaves::from([(String::new(), Some(key.clone()))]);
-        let mut forms = Vec::from_iter(search.keys.iter().map(raw));
+        let is_text =
+            |key: &Vec<u8>| str::from_utf8(key).is_ok_and(|it| !it.contains(char::is_control));
+        let mut forms = BTreeMap::<KeyNumber, BTreeSet<Leaves>>::new();
         let mut is_decoded = false;
-        for key in &search.keys {
+        for (index, key) in search.keys.iter().enumerate() {
+            let forms = forms.entry(search.key_number(index)).or_default();
+            forms.insert(raw(key));
+            if is_text(key) {
+                continue;
+            }
             for rules in [Rules::Basic, Rules::Full] {
                 for file in as_row(key, rules, schemas)? {
                     each_row(file, |row| {
                         for form in keys_of(row).map(|it| leaves_of(it.1)) {
                             is_decoded |= form != raw(key);
-                            if !forms.contains(&form) {
-                                forms.push(form);
-                            }
+                            forms.insert(form);
                         }
                     })?;
                 }
             }
         }
-        let is_text =
-            |key: &Vec<u8>| str::from_utf8(key).is_ok_and(|it| !it.contains(char::is_control));
+        let mut by_paths = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
+        for (number, own) in &forms {
+            for form in own {
+                let similar = by_paths.entry(form.keys().cloned().collect()).or_default();
+                similar.entry(form.clone()).or_default().push(*number);
+            }
+        }
         let is_plain = search.schema_ids.is_none() && search.keys.iter().all(is_text);
         Ok(KeySearch {
             search: search.clone(),
             forms,
+            by_paths,
             is_plain,
             is_decoded,
         })
     }
 
-    /// Whether a stored field differs from every form that has it. A form from before that field
-    /// was added would otherwise match the keys with all its values.
-    fn contradicts(&self, stored: &Leaves) -> bool {
+    /// Returns the keys that a stored key is equal to, or `None` if it has no field of any.
+    fn matching(&self, stored: &Leaves) -> Option<Vec<KeyNumber>> {
+        let mut found = None::<Vec<KeyNumber>>;
+        for (paths, forms) in &self.by_paths {
+            let mut shared = stored.clone();
+            shared.retain(|path, value| value.is_some() && paths.contains(path));
+            if shared.is_empty() {
+                continue;
+            }
+            let found = found.get_or_insert_default();
+            if shared.len() == paths.len() {
+                found.extend(forms.get(&shared).into_iter().flatten());
+                continue;
+            }
+            // Only the fields that both have count, because a schema may have gained the others.
+            let equal = forms
+                .iter()
+                .filter(|(form, _)| shared.iter().all(|(path, it)| form.get(path) == Some(it)));
+            found.extend(equal.flat_map(|(_, numbers)| numbers));
+        }
+        let mut found = found?;
+        found.retain(|number| !self.contradicts(*number, stored));
+        Some(found)
+    }
+
+    /// Whether a stored field differs from every form of a key that has it. A form from before that
+    /// field was added would otherwise match the keys with all its values.
+    fn contradicts(&self, number: KeyNumber, stored: &Leaves) -> bool {
         stored
             .iter()
             .filter(|it| it.1.is_some())
             .any(|(path, value)| {
-                let wanted = self.forms.iter().filter_map(|form| form.get(path));
+                let wanted = self.forms[&number].iter().filter_map(|form| form.get(path));
                 wanted.map(|it| it == value).max() == Some(false)
             })
     }
 
-    /// The result has the newest timestamp of the key's rows.
+    /// The result has the newest timestamp of the keys' rows.
     pub fn read(&self, file: Bytes) -> Result<Finding, Error> {
         let mut finding = Finding::default();
         each_row(file, |row| {
             let field = |name: &str| row.get_column_iter().find(|it| it.0 == name).map(|it| it.1);
-            if field(names::TOMBSTONE) == Some(&Field::Bool(true)) {
-                return;
-            }
-            let mut is_found = false;
+            let mut found = Vec::new();
             let mut is_comparable = None;
             for (_, key) in keys_of(row) {
-                let stored = leaves_of(key);
-                let result = self
-                    .forms
-                    .iter()
-                    .filter_map(|it| compare(it, &stored))
-                    .max();
+                let result = self.matching(&leaves_of(key));
                 let is_bytes = matches!(key, Field::Str(_) | Field::Bytes(_));
-                is_found |= result == Some(true) && !self.contradicts(&stored);
                 is_comparable =
                     is_comparable.max(Some(result.is_some() && (is_bytes || self.is_decoded)));
+                found.extend(result.into_iter().flatten());
             }
-            if is_found {
+            if field(names::TOMBSTONE) == Some(&Field::Bool(true)) {
+                finding.observations.deleted.extend(found);
+            } else if !found.is_empty() {
                 finding.values += 1;
+                finding.keys.extend(found);
                 finding.newest_ms = finding.newest_ms.max(match field(names::TIMESTAMP) {
                     Some(Field::TimestampMicros(micros)) => micros / 1_000,
                     // A row without a timestamp never expires.
@@ -202,13 +235,4 @@ fn leaves_of(field: &Field) -> Leaves {
         other => Some(other.to_string().into_bytes()),
     };
     Leaves::from([(String::new(), value)])
-}
-
-/// Compares the fields that both keys have, because a schema may have gained or lost the others.
-/// Returns `None` if there are none.
-fn compare(wanted: &Leaves, stored: &Leaves) -> Option<bool> {
-    let present = stored.iter().filter(|it| it.1.is_some());
-    present
-        .filter_map(|(path, value)| Some(wanted.get(path)? == value))
-        .min()
 }

@@ -16,7 +16,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::ProduceOptions;
-use crate::decode::{Decode, decoder};
+use crate::decode::{Decode, decoder, formats};
 use crate::field_changes::FieldChanges;
 use crate::input::{Path, Query, Text};
 use crate::limits::LARGE_BODY_BYTES_MAX;
@@ -60,6 +60,7 @@ pub(crate) async fn plan(
     node.would_be_allowed(Operation::Write, ResourceType::Topic, &topic)?;
     let body = Text::read(request.into_body(), LARGE_BODY_BYTES_MAX, &node).await?;
     let parsed = ProduceBody::parse(&body.utf8)?;
+    let formats = formats(options.key_format, options.value_format);
     let records = options.encode(&node, &topic, parsed).await?.records;
     let Ok([record]) = <[Record; 1]>::try_from(records) else {
         return Err(Problem::usage("a plan is for exactly one message"));
@@ -97,7 +98,7 @@ pub(crate) async fn plan(
     warnings.extend(others.map(|other| {
         format!("partition {other} has a record of this key, which this one does not replace")
     }));
-    let mut decoder = decoder(&node, Some(Decode::Text));
+    let mut decoder = decoder(&node, Some(Decode::Text)).with_formats(formats);
     run_blocking(&node.schema_reads, move || {
         let [last, next] = [stored.last, Some(record)].map(|record| {
             let topic = topic.clone();

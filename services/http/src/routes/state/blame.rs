@@ -10,7 +10,7 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use super::params::{When, topic_and_key};
 use super::revert::LISTED_BYTES_MAX;
-use crate::decode::{Decode, decoder};
+use crate::decode::{Decode, Format, decoder, formats};
 use crate::input::Query;
 use crate::problem::{Answer, Problem};
 use crate::rebuilds::{Rebuild, Step};
@@ -23,6 +23,10 @@ pub(crate) struct Asked {
     when: When,
     /// The key is given in base64. Needs no value.
     base64: Option<String>,
+    /// The format in which keys are stored.
+    key_format: Option<Format>,
+    /// The format in which values are stored.
+    value_format: Option<Format>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -43,12 +47,13 @@ pub(crate) async fn blame(
     Query(asked): Query<Asked>,
     mut rebuild: Rebuild,
 ) -> Answer<Json<Blame>> {
-    let (topic, key) = topic_and_key(&uri, asked.base64.as_deref())?;
+    let (topic, key) = topic_and_key(&uri, asked.base64.as_deref(), asked.key_format)?;
     let cut = asked.when.resolve(&topic, &mut rebuild).await?;
     let node = rebuild.node.clone();
     let work = move |brokers: &mut dyn ottla_state::Brokers| {
         let mut cluster = node.connect(CLIENT_ID, TIMEOUT)?;
-        let mut codec = decoder(&node, Some(Decode::Json));
+        let mut codec = decoder(&node, Some(Decode::Json))
+            .with_formats(formats(asked.key_format, asked.value_format));
         let all =
             ottla_admin::blame::blame(brokers, Some(&mut cluster), &mut codec, &cut, &[&key])?;
         let mut fields = Vec::new();

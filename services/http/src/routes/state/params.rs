@@ -11,7 +11,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::select::Select;
-use crate::decode::Decode;
+use crate::decode::{Decode, Format, formats};
 use crate::input::check_topic;
 use crate::problem::{Answer, Problem};
 use crate::rebuilds::Rebuild;
@@ -44,6 +44,10 @@ pub(crate) struct OfKey {
     /// Decodes keys and values that have a schema id: as JSON with `json`, or as a string of that
     /// JSON with `text`.
     pub(super) decode: Option<Decode>,
+    /// The format in which keys are stored.
+    pub(super) key_format: Option<Format>,
+    /// The format in which values are stored.
+    pub(super) value_format: Option<Format>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -58,6 +62,10 @@ pub(crate) struct Lookup {
     /// Decodes keys and values that have a schema id: as JSON with `json`, or as a string of that
     /// JSON with `text`.
     pub(super) decode: Option<Decode>,
+    /// The format in which keys are stored.
+    pub(super) key_format: Option<Format>,
+    /// The format in which values are stored.
+    pub(super) value_format: Option<Format>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -80,6 +88,10 @@ pub(crate) struct Listing {
     /// Decodes keys and values that have a schema id: as JSON with `json`, or as a string of that
     /// JSON with `text`.
     pub(super) decode: Option<Decode>,
+    /// The format in which keys are stored.
+    pub(super) key_format: Option<Format>,
+    /// The format in which values are stored.
+    pub(super) value_format: Option<Format>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -99,6 +111,10 @@ pub(crate) struct Between {
     /// Decodes keys and values that have a schema id: as JSON with `json`, or as a string of that
     /// JSON with `text`.
     pub(super) decode: Option<Decode>,
+    /// The format in which keys are stored.
+    pub(super) key_format: Option<Format>,
+    /// The format in which values are stored.
+    pub(super) value_format: Option<Format>,
 }
 
 pub(super) fn is_on(flag: Option<&str>) -> bool {
@@ -136,12 +152,18 @@ impl When {
 }
 
 /// Extracts the topic and the key from `/state/{topic}/keys/{key}`. axum's path extractor accepts
-/// only UTF-8.
-pub(super) fn topic_and_key(uri: &Uri, base64: Option<&str>) -> Answer<(String, Vec<u8>)> {
+/// only UTF-8. A key in base64 is the stored bytes, whatever their format.
+pub(super) fn topic_and_key(
+    uri: &Uri,
+    base64: Option<&str>,
+    format: Option<Format>,
+) -> Answer<(String, Vec<u8>)> {
     let part = |index| percent_decode_str(uri.path().split('/').nth(index).unwrap_or_default());
     let topic = part(2).decode_utf8_lossy().into_owned();
     check_topic(&topic)?;
-    Ok((topic, decoded(part(4).collect(), base64)?))
+    let typed = decoded(part(4).collect(), base64)?;
+    let key = formats(format.filter(|_| !is_on(base64)), None).key_bytes(&typed);
+    Ok((topic, key.map_err(Problem::usage)?))
 }
 
 impl Listing {

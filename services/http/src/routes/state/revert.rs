@@ -17,7 +17,7 @@ use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 
 use crate::change;
-use crate::decode::{Decode, decoder};
+use crate::decode::{Decode, Format, decoder, formats};
 use crate::field_changes::WithFields;
 use crate::input::Path;
 use crate::problem::{Answer, Problem};
@@ -43,6 +43,10 @@ pub(crate) struct Wanted {
     seen: Option<String>,
     /// Decodes the listed changes, as in a diff.
     decode: Option<Decode>,
+    /// The format in which the listed keys are shown. It does not apply to `keys`.
+    key_format: Option<Format>,
+    /// The format in which the listed values are shown.
+    value_format: Option<Format>,
 }
 
 #[derive(Default, Serialize, JsonSchema)]
@@ -58,6 +62,8 @@ pub(crate) struct Reverted {
     removed: u64,
     /// The number of keys that are left as they are because of `seen`.
     skipped: u64,
+    /// The number of keys that stay absent because `ottla state forget` has deleted them.
+    forgotten: u64,
     /// The first 100 changes, like the lines of a diff from `latest` to `at`.
     #[schemars(with = "Vec<Value>")]
     changes: Vec<Box<RawValue>>,
@@ -155,8 +161,10 @@ impl Job {
             at: cut::name(then),
             latest: cut::name(&now),
             warnings: Vec::from_iter(warning_if_uncompacted(&mut cluster, topic)),
+            forgotten: revert.forgotten,
             ..Reverted::default()
         };
+        result.warnings.extend(revert.forgotten_notice());
         self.each_change(brokers, &mut revert, &mut transaction, &mut result)?;
         let Some(transaction) = transaction else {
             return Ok(result);
@@ -187,7 +195,8 @@ impl Job {
         transaction: &mut Option<Transaction>,
         result: &mut Reverted,
     ) -> Answer<()> {
-        let mut decoder = decoder(&self.node, self.wanted.decode);
+        let mut decoder = decoder(&self.node, self.wanted.decode)
+            .with_formats(formats(self.wanted.key_format, self.wanted.value_format));
         decoder.begin_portion();
         let needs_only_counts =
             self.dry_run && self.wanted.keys.is_none() && self.wanted.seen.is_none();

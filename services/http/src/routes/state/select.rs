@@ -6,6 +6,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use ottla_admin::filter::Filter;
 use ottla_admin::selection::{self, Selection};
+use ottla_client::data_format::Formats;
 use ottla_client::row;
 use ottla_config::memory::Budget;
 use ottla_registry::codec::Decoder;
@@ -57,14 +58,16 @@ impl<'de> Visitor<'de> for Select {
 }
 
 impl Select {
-    pub(super) fn parse(&self, allows_partial: bool) -> Answer<Selection> {
+    pub(super) fn parse(&self, allows_partial: bool, formats: Formats) -> Answer<Selection> {
         let fold = self.fold.as_deref().map(str::parse).transpose();
-        Ok(Selection {
+        let selection = Selection {
             fold: fold.map_err(Problem::usage)?,
             filter: Filter::of_conditions(&self.conditions)
                 .map_err(|why| Problem::usage(format!("where is invalid: {why}")))?,
             allows_partial,
-        })
+            formats,
+        };
+        selection.checked().map_err(Problem::usage)
     }
 }
 
