@@ -48,6 +48,7 @@ mod tier;
 mod tls;
 mod traffic;
 mod transactions;
+mod undo;
 mod views;
 mod volume;
 pub mod wire;

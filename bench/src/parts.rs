@@ -22,7 +22,7 @@ use crate::target::{Durability, Target};
 use crate::volume::FileSystem::{Ext4, Xfs};
 use crate::{
     backup, compaction, fleet, groups, http, queue, requests, restore, scale, scaling, schemas,
-    state, tables, tier, tls, views,
+    state, tables, tier, tls, undo, views,
 };
 use Group::{Disks, Equal, Features, Floors, Headline, Queues};
 use Limit::{AtLeast, AtMost};
@@ -272,6 +272,7 @@ const PARTS: &[Part] = &[
     part(Features, "state", Starts(state::measure)),
     part(Features, "state-scaling", Starts(scaling::measure)),
     part(Features, "undo", Starts(scaling::undo)),
+    part(Features, "undo-live", Starts(undo::live)),
     part(Features, "http", Starts(http::measure)),
     part(Features, "schemas", Starts(schemas::measure)),
     part(Features, "backup", Starts(backup::measure)),

@@ -126,6 +126,11 @@ pub(crate) fn resident_bytes(pid: u32) -> Result<u64> {
     bytes_in(&format!("/proc/{pid}/status"), "VmRSS:")
 }
 
+/// Returns the resident memory of a process that is not the page cache of its files, in bytes.
+pub(crate) fn anonymous_bytes(pid: u32) -> Result<u64> {
+    bytes_in(&format!("/proc/{pid}/status"), "RssAnon:")
+}
+
 /// Returns the peak resident memory of a process, in bytes.
 pub(crate) fn peak_resident_bytes(pid: u32) -> Result<u64> {
     bytes_in(&format!("/proc/{pid}/status"), "VmHWM:")

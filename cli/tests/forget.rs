@@ -13,9 +13,24 @@ fn a_key_in_another_form_is_refused_with_the_spelling_that_matches() {
     let sh = Shell::new();
     let window = "NDcxMQAAAYvP5WgA";
     for (topic, stored, flags, hint) in [
-        ("long", "4711", "--key-format long", "4711 with --key-format long"),
-        ("large", "20004711", "--key-format long", "with --key-format long"),
-        ("int", "4711", "--key-format integer", "4711 with --key-format integer"),
+        (
+            "long",
+            "4711",
+            "--key-format long",
+            "4711 with --key-format long",
+        ),
+        (
+            "large",
+            "20004711",
+            "--key-format long",
+            "with --key-format long",
+        ),
+        (
+            "int",
+            "4711",
+            "--key-format integer",
+            "4711 with --key-format integer",
+        ),
         ("json", r#"{"id":4711}"#, "", r#"exactly '{"id":4711}'"#),
         ("struct", "Struct{id=4711}", "", "exactly 'Struct{id=4711}'"),
         ("window", window, "--key-format bytes", window),
@@ -33,8 +48,16 @@ fn a_key_in_another_form_is_refused_with_the_spelling_that_matches() {
         sh.prints(&format!("dump {topic}"), "");
     }
     sh.run(&format!("create text {COMPACTED}; put text 4711=secret"));
-    sh.tells(2, r"ottla state forget text $'4711\r' -y", "carriage return");
-    sh.tells(2, "ottla state forget text 4711 --key-format long -y", "without a format");
+    sh.tells(
+        2,
+        r"ottla state forget text $'4711\r' -y",
+        "carriage return",
+    );
+    sh.tells(
+        2,
+        "ottla state forget text 4711 --key-format long -y",
+        "without a format",
+    );
 }
 
 #[test]
@@ -58,7 +81,11 @@ fn a_topic_with_keys_of_several_forms_gets_no_false_confirmation() {
     ));
     let forget = "ottla state forget t";
     sh.tells(2, &format!("{forget} 3 --check"), "--key-format long");
-    sh.tells(2, &format!("{forget} 3 --key-format string --check"), "E1783");
+    sh.tells(
+        2,
+        &format!("{forget} 3 --key-format string --check"),
+        "E1783",
+    );
     sh.tells(2, &format!("{forget} 4 --check"), "several forms");
     sh.run(&format!("{forget} 4 --key-format string --check"));
     sh.tells(7, &format!("{forget} 2 --yes"), "the same in another form");
@@ -78,7 +105,11 @@ fn one_command_erases_a_file_of_keys_from_several_topics_and_gives_a_receipt() {
         printf '\xff\xfe\xfc\0\r\0\n\0\r\0\n\0x\0\r\0\n\0x\0\r\0\n\0n\0' >keys"
     ));
     let forget = "ottla state forget a,b --keys keys";
-    sh.tells(8, &format!("{forget} --check"), "a: values were found for 2 of 3 keys");
+    sh.tells(
+        8,
+        &format!("{forget} --check"),
+        "a: values were found for 2 of 3 keys",
+    );
     sh.run(&format!("{forget} --yes --receipt erased"));
     sh.prints("dump a; dump b", "y=3\norder=6 z=5");
     let topics = "(.topics[] | .topic, .keys_with_values, .tombstones_written, .gone_by != null)";
@@ -86,7 +117,11 @@ fn one_command_erases_a_file_of_keys_from_several_topics_and_gives_a_receipt() {
         &format!("jq -c '[.erased, .keys, {topics}]' erased"),
         r#"[false,["ü","x","n"],"a",["ü","x"],2,true,"b",["x"],1,true]"#,
     );
-    sh.tells(4, &format!("{forget} --yes --receipt erased"), "already exists");
+    sh.tells(
+        4,
+        &format!("{forget} --yes --receipt erased"),
+        "already exists",
+    );
     sh.prints(
         &format!(
             "await '{forget} --check'; {forget} --check -o json
@@ -95,7 +130,11 @@ fn one_command_erases_a_file_of_keys_from_several_topics_and_gives_a_receipt() {
         ),
         "[]\n[true,[\"ü\",\"x\"],[],[\"x\"],[\"x\"]]",
     );
-    sh.tells(0, &format!("{forget} --check"), "remains: tombstones contain the key");
+    sh.tells(
+        0,
+        &format!("{forget} --check"),
+        "remains: tombstones contain the key",
+    );
 }
 
 #[test]
@@ -133,7 +172,11 @@ fn no_revert_brings_a_forgotten_key_back() {
         sh.tells(0, &revert, notice);
         sh.prints("dump t", "b=1");
     }
-    sh.tells(0, "ottla state revert t --at $(<good) --yes", "only forgotten keys differ");
+    sh.tells(
+        0,
+        "ottla state revert t --at $(<good) --yes",
+        "only forgotten keys differ",
+    );
     sh.prints(
         r#"put t b=; curl -sf $HTTP/state/t/revert -d "{\"at\":\"$(<good)\"}" |
             jq -c '[.added, .forgotten]'; dump t"#,

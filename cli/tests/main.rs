@@ -48,6 +48,8 @@ mod tour;
 mod transactions;
 mod tree;
 mod undo;
+mod undo_gaps;
+mod undo_live;
 mod write_gate;
 mod writers;
 

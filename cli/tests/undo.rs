@@ -5,7 +5,8 @@ use ottla_testkit::require;
 
 use crate::shell::Shell;
 
-const LINES: &str = r#"-o ndjson | jq -r '"\(.action) \(.key)\(.field) \(.now) \(.earlier)"'"#;
+pub(crate) const LINES: &str =
+    r#"-o ndjson | jq -r '"\(.action) \(.key)\(.field) \(.now) \(.earlier)"'"#;
 
 /// Returns a shell in which a job has set three limits to 0, and a shop has written since.
 fn after_a_faulty_job() -> Shell {

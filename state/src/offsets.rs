@@ -76,6 +76,18 @@ impl Offsets {
         self
     }
 
+    pub fn of_range(range: Range<i64>) -> Offsets {
+        let mut offsets = Offsets::default();
+        offsets.insert_range(range);
+        offsets
+    }
+
+    /// Keeps only the offsets below `end`.
+    pub fn below(mut self, end: i64) -> Offsets {
+        self.0.remove_range(end.max(0) as u64..);
+        self
+    }
+
     /// Keeps only the offsets from `first` on.
     pub fn from(mut self, first: i64) -> Offsets {
         self.0.remove_range(..first.max(0) as u64);

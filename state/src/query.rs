@@ -376,6 +376,14 @@ impl Bounds {
             && self.epoch_before_start.is_none_or(|last| last > epoch)
     }
 
+    /// Whether retention may have removed records of the state at a cut, which is given by its time
+    /// and its offset in this partition.
+    pub fn has_expired_since(&self, time_ms: Option<i64>, offset: i64) -> bool {
+        let kept = self.kept();
+        let is_early = time_ms.is_some() && time_ms < kept.window_ms;
+        kept.readable_from > 0 && (is_early || offset < kept.window_offset)
+    }
+
     pub fn kept(&self) -> Kept {
         self.with_expired.unwrap_or_else(|| Kept {
             readable_from: self.log_start,

@@ -9,6 +9,7 @@ mod diff;
 pub mod foreign;
 mod horizon;
 mod key;
+mod key_proof;
 mod mirror;
 mod origins;
 mod pages;

@@ -33,7 +33,7 @@ use ottla_state::At;
 
 use crate::arguments::ClientArgs;
 use crate::commands::produce::Codec;
-use crate::fault::Outcome;
+use crate::fault::{Fault, Outcome};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum StateCommand {
@@ -137,6 +137,20 @@ impl PrefixArgs {
     fn bytes(&self) -> Outcome<Vec<u8>> {
         read::decoded(self.prefix.as_deref().unwrap_or_default(), self.base64)
     }
+}
+
+/// Splits a list of topics at its commas, and drops repeated names.
+fn topic_names(list: &str) -> Outcome<Vec<String>> {
+    let mut topics = Vec::new();
+    for topic in list.split(',').map(|name| name.trim().to_owned()) {
+        if topic.is_empty() {
+            return Err(Fault::usage("the name of a topic is empty"));
+        }
+        if !topics.contains(&topic) {
+            topics.push(topic);
+        }
+    }
+    Ok(topics)
 }
 
 pub(crate) fn run(command: &StateCommand, client: &ClientArgs) -> Outcome {

@@ -10,12 +10,12 @@ use ottla_client::record::Text;
 use ottla_client::record::brief::quoted;
 use ottla_client::value_codec::ValueCodec;
 use ottla_state::query::Writer;
-use ottla_state::topic::{Entry, ResolvedCut};
+use ottla_state::topic::ResolvedCut;
 use ottla_state::{Brokers, Offsets};
 use serde_json::{Value, json};
 
 use crate::json::{is_same, leaves};
-use crate::json_memory::field_memory_bytes;
+use crate::json_memory::check_fields;
 use crate::transactions;
 use crate::version::{ORIGINS_LEVEL, Version};
 
@@ -83,11 +83,10 @@ pub fn blame(
     let mut history = cut.history(brokers, keys)?;
     let mut number = 0;
     while let Some((entry, since_ms)) = history.next(brokers)? {
-        let Version { entry, json, .. } = Version::of(entry, &cut.topic, codec)?;
+        let version = Version::of(entry, &cut.topic, codec)?;
         // Half of the memory is left for the pages of records and for the result.
-        if field_memory_bytes(json.as_deref()) > brokers.memory_bytes() / 2 {
-            return Err(too_many_fields(&entry));
-        }
+        check_fields(&version, brokers.memory_bytes() / 2)?;
+        let Version { entry, json, .. } = version;
         // Copies do not keep the whole record in memory.
         let copy = Bytes::copy_from_slice;
         let headers = entry.record.headers.iter();
@@ -142,13 +141,6 @@ pub fn blame(
         add_producers(brokers, cluster, cut, &mut all)?;
     }
     Ok(all)
-}
-
-fn too_many_fields(entry: &Entry) -> Error {
-    let key = quoted(entry.record.key.as_deref().unwrap_or_default());
-    let what = format!("a value of key {key} has too many fields for the broker's memory");
-    Error::new(Reason::KeyTooLarge, ErrorKind::InvalidInput, what)
-        .hint("run `ottla state blame`, which uses the memory of its own machine")
 }
 
 #[derive(Default)]

@@ -1,8 +1,12 @@
 //! Estimates the memory that the fields of a value take, before they are built. A field of ten
 //! bytes takes hundreds, so the size of a value is no guide.
 
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_client::record::brief::quoted;
+
 use crate::fields::{DEPTH_MAX, PATH_BYTES_MAX};
 use crate::json::Json;
+use crate::version::Version;
 
 /// The memory for a field and for an item of an array, in all maps that compare two values.
 const FIELD_BYTES: usize = 400;
@@ -52,6 +56,23 @@ pub(crate) fn field_memory_bytes(json: Json<'_>) -> usize {
         item_bytes_max = item_bytes_max.max(item_bytes);
     }
     total_bytes + item_bytes_max
+}
+
+/// Refuses a value whose fields do not fit in this memory.
+pub(crate) fn check_fields(version: &Version, memory_bytes: usize) -> Outcome {
+    let json = version.json.as_deref();
+    // A field takes at least one byte of the value, so most values need not be scanned.
+    let field_bytes_max = FIELD_BYTES + 2 * PATH_COPIES * PATH_BYTES_MAX;
+    let may_be_large = json.map_or(0, <[u8]>::len) > memory_bytes / field_bytes_max;
+    if !may_be_large || field_memory_bytes(json) <= memory_bytes {
+        return Ok(());
+    }
+    let key = quoted(version.entry.record.key.as_deref().unwrap_or_default());
+    let what = format!("a value of key {key} has too many fields for the broker's memory");
+    Err(
+        Error::new(Reason::KeyTooLarge, ErrorKind::InvalidInput, what)
+            .hint("use the command line, which has the memory of its own machine"),
+    )
 }
 
 /// Skips the rest of a string, and returns its length.

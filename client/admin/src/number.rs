@@ -39,6 +39,13 @@ impl Number {
         })
     }
 
+    pub(crate) fn negated(self) -> Number {
+        Number {
+            is_negative: !self.is_negative,
+            ..self
+        }
+    }
+
     pub(crate) fn compare(&self, other: &Number) -> Ordering {
         let by_size = || self.magnitude().cmp(&other.magnitude());
         match (self.sign(), other.sign()) {

@@ -18,6 +18,8 @@ pub(crate) struct Version {
     pub(crate) json: Option<Bytes>,
     pub(crate) has_schema: bool,
     pub(crate) is_undecodable: bool,
+    /// An undo moves a Debezium change event here, and leaves only its row in `json`.
+    pub(crate) event: Option<Bytes>,
 }
 
 impl Version {
@@ -42,6 +44,7 @@ impl Version {
             json,
             has_schema,
             is_undecodable,
+            event: None,
         })
     }
 
@@ -54,7 +57,10 @@ impl Version {
 
     /// Returns the approximate size in memory.
     pub(crate) fn size_bytes(&self) -> usize {
-        let decoded = if self.has_schema { len(&self.json) } else { 0 };
+        let decoded = match self.has_schema || self.event.is_some() {
+            true => len(&self.json) + len(&self.event),
+            false => 0,
+        };
         size_of::<Version>() + record_bytes(&self.entry.record) + decoded
     }
 }

@@ -19,6 +19,8 @@ pub struct Writer<'a> {
     waiting_bytes: usize,
     /// The positions of the written records. The list grows until the caller clears it.
     pub stored: Vec<RecordPosition>,
+    /// The number of records that are in the log, or may be.
+    pub(crate) appended: u64,
 }
 
 impl<'a> Writer<'a> {
@@ -29,6 +31,7 @@ impl<'a> Writer<'a> {
             waiting: Vec::new(),
             waiting_bytes: 0,
             stored: Vec::new(),
+            appended: 0,
         }
     }
 
@@ -54,6 +57,8 @@ impl<'a> Writer<'a> {
             return Ok(());
         }
         let delivery_results = self.producer.send(&self.topic, &self.waiting)?;
+        let is_refused = |it: &&DeliveryResult| matches!(it, DeliveryResult::Refused(_));
+        self.appended += delivery_results.iter().filter(|it| !is_refused(it)).count() as u64;
         for (record, delivery_result) in self.waiting.drain(..).zip(delivery_results) {
             match delivery_result {
                 DeliveryResult::Stored { partition, offset } => {
@@ -68,7 +73,7 @@ impl<'a> Writer<'a> {
     }
 }
 
-fn about(record: &Record, error: &Error) -> Error {
+pub(crate) fn about(record: &Record, error: &Error) -> Error {
     let mut fault = error.clone();
     if let Some(key) = &record.key {
         fault.what = format!("key {}: {}", quoted(key), fault.what);

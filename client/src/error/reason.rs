@@ -74,6 +74,7 @@ reasons! {
     TransactionOpen = "E1729",
     KeyWrittenSincePlan = "E1760",
     PlanChanged = "E1761",
+    WriterUnknown = "E1763",
     KeyTooLarge = "E1770",
     WrongKeyForm = "E1783",
     // Mirrors.

@@ -128,7 +128,7 @@ impl From<Error> for Problem {
         // Hints that mention commands or their options apply only to the command line.
         let own = error.hint.as_deref();
         let own = own.filter(|own| {
-            !own.contains(" --") && !own.contains("`ottla") && error.reason != Reason::UserExists
+            !own.contains("--") && !own.contains("`ottla") && error.reason != Reason::UserExists
         });
         let detail = error.summary();
         Problem {
@@ -215,9 +215,14 @@ fn status_and_hint(error: &Error) -> (StatusCode, &'static str) {
         _ if error.reason == Reason::KeyAbsent => {
             (S::NOT_FOUND, "GET /state/{topic} lists the keys")
         }
-        _ if error.reason == Reason::KeyWrittenSincePlan => {
-            (S::CONFLICT, "try again, if necessary with fewer keys")
-        }
+        _ if error.reason == Reason::KeyWrittenSincePlan => (
+            S::CONFLICT,
+            "an undo with \"live\": true succeeds while the topic is being written",
+        ),
+        _ if error.reason == Reason::WriterUnknown => (
+            S::GONE,
+            "an undo with \"live\" or \"partial\" corrects the keys whose writers are known",
+        ),
         _ if error.reason == Reason::PlanChanged => (S::CONFLICT, "preview the undo again"),
         _ if error.reason == Reason::TooFewPartitions => (S::CONFLICT, "add partitions first"),
         (E::POLICY_VIOLATION, _) => (

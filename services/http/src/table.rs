@@ -222,14 +222,14 @@ pub(crate) const ROUTES: &[Route] = &[
         .result::<state::activity::Activity>(r#"{"from_ms":...,"appended":[1]}"#),
     route("POST", "/state/{topic}/undo", || post(state::undo::undo))
         .help(
-            "Undoes the chosen writes of a period field by field, in one transaction, and keeps \
-             all other changes. It needs the rights of a revert.",
+            "Undoes the chosen writes of a period field by field, and keeps all other changes. \
+             Without `live`, it is one transaction, and needs the rights of a revert.",
         )
         .body::<state::undo::Writes>(r#"{"from": "0:0,1:0,2:0", "to": "latest", "dry_run": true}"#)
         .answers(&[
             (200, "the changes that were made, or would be in a dry run"),
             (409, "nothing was undone: a key has a newer record, or the plan has changed"),
-            (410, "the period begins before the topic's state window"),
+            (410, "needed records or writers are gone; `live` or `partial` corrects the other keys"),
             (504, "the commit was not confirmed"),
         ])
         .result::<state::undo::Undone>(

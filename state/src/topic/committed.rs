@@ -1,9 +1,22 @@
 //! The committed records of a part of the log, for readers that need every record and not only the
 //! last one of each key.
 
+use std::ops::Range;
+
 use super::ResolvedCut;
 use crate::query::{Committed, Via, Want};
-use crate::{Brokers, Refusal, StateError};
+use crate::{Brokers, Offsets, Refusal, StateError};
+
+impl Committed {
+    /// Returns the offsets in `range`, for which this is the answer, that may have lost a record.
+    /// If any has, the result also includes transaction markers and aborted records.
+    pub fn holes(&self, range: Range<i64>) -> Offsets {
+        if self.removed == 0 {
+            return Offsets::default();
+        }
+        &(&Offsets::of_range(range) - &self.records) - &self.undecided
+    }
+}
 
 impl ResolvedCut {
     /// Returns, for each partition, the records from `from` on that are committed at the cut. A

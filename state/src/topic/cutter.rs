@@ -247,6 +247,7 @@ impl<'a> Cutter<'a> {
             is_archived: false,
             may_have_expired: false,
             complete_from: Window::of(positions).from,
+            proven_key: None,
             has_times: by_stamps(positions),
             bases: bases.into(),
             leaders: Arc::clone(&self.leaders),

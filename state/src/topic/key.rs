@@ -107,7 +107,7 @@ impl ResolvedCut {
     }
 
     /// Returns the keys' offsets by partition, for the partitions that have any.
-    fn offsets_of(
+    pub(super) fn offsets_of(
         &self,
         brokers: &mut dyn Brokers,
         keys: &[&[u8]],
@@ -120,6 +120,7 @@ impl ResolvedCut {
                 *found.entry(partition).or_default() |= &offsets;
             }
         }
+        self.check_proof(brokers, &found)?;
         Ok(found)
     }
 

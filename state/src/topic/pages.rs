@@ -67,7 +67,8 @@ pub struct Pages {
 }
 
 impl Pages {
-    pub(super) fn new(cut: &ResolvedCut, parts: impl IntoIterator<Item = (i32, Offsets)>) -> Pages {
+    /// Reads the offsets of these partitions, in this order.
+    pub fn new(cut: &ResolvedCut, parts: impl IntoIterator<Item = (i32, Offsets)>) -> Pages {
         let parts: VecDeque<_> = parts.into_iter().collect();
         Pages {
             cut: cut.clone(),

@@ -1,5 +1,6 @@
 //! A resolved cut of a topic, from the logs or else from the cluster's archive.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_protocol::types::TopicId;
@@ -49,6 +50,9 @@ pub struct ResolvedCut {
     /// Some records may have expired before the cut: the archive does not know exactly when,
     /// between two backups, retention removed its oldest records.
     pub may_have_expired: bool,
+    /// Set if the cut is before the window, but exact for one key. It has the offset of that key's
+    /// last record in each partition that has one.
+    pub(super) proven_key: Option<BTreeMap<i32, i64>>,
     /// The brokers support [`Want::Times`] and [`Want::Committed`].
     pub(super) has_times: bool,
     pub(super) bases: Arc<[Basis]>,
@@ -90,18 +94,36 @@ impl ResolvedCut {
     ) -> Result<ResolvedCut, StateError> {
         match ResolvedCut::at(brokers, topic, at) {
             Err(StateError::OutsideWindow { .. } | StateError::NotArchived { .. }) => {
-                let mut cutter = Cutter::new(brokers, topic)?;
-                cutter.allows_partial = true;
-                cutter.at(at)
+                ResolvedCut::in_logs(brokers, topic, at)
             }
             cut => cut,
         }
     }
 
+    /// Like [`ResolvedCut::partial_at`], but does not ask the archive.
+    pub fn in_logs(
+        brokers: &mut dyn Brokers,
+        topic: &str,
+        at: &At,
+    ) -> Result<ResolvedCut, StateError> {
+        let mut cutter = Cutter::new(brokers, topic)?;
+        cutter.allows_partial = true;
+        cutter.at(at)
+    }
+
+    /// Resolves the topic's last backup in the brokers' archive.
+    pub fn last_archived(
+        brokers: &mut dyn Brokers,
+        topic: &str,
+    ) -> Result<ResolvedCut, StateError> {
+        let window = window(brokers, topic)?;
+        ResolvedCut::before(brokers, topic.to_owned(), window, &At::Latest)
+    }
+
     /// Returns true if the state may lack keys, or have older values for some. See
     /// [`ResolvedCut::complete_from`].
     pub fn is_partial(&self) -> bool {
-        self.bases.iter().any(|basis| basis.is_partial)
+        self.proven_key.is_none() && self.bases.iter().any(|basis| basis.is_partial)
     }
 
     /// Returns true if a commit was in progress at the cut. Only the time then identifies this
@@ -165,6 +187,7 @@ impl ResolvedCut {
             is_archived: true,
             complete_from: cut.complete_from,
             may_have_expired: cut.may_have_expired,
+            proven_key: None,
             has_times: true,
             bases: cut.bases.into(),
         }
@@ -181,6 +204,59 @@ impl ResolvedCut {
             bases: bases.into(),
             ..self.clone()
         }
+    }
+
+    /// Returns this cut for a reader that checks by itself which records are missing. No partition
+    /// is read below its offset in `readable_from`.
+    #[must_use]
+    pub fn with_gaps(&self, readable_from: &[i64]) -> ResolvedCut {
+        let mut bases = self.bases.to_vec();
+        for (at, basis) in bases.iter_mut().enumerate() {
+            let first = readable_from.get(at).copied().unwrap_or(0);
+            basis.start = basis.start.max(first).min(basis.end);
+            basis.is_partial = true;
+        }
+        ResolvedCut {
+            bases: bases.into(),
+            ..self.clone()
+        }
+    }
+
+    /// Returns the cut at each partition's present high watermark, with one request to each leader.
+    /// It may tear transactions, so it suits a reader that follows each partition by itself. It
+    /// fails if a log no longer continues this cut, or if the topic has gained partitions.
+    pub fn advanced(&self, brokers: &mut dyn Brokers) -> Result<ResolvedCut, StateError> {
+        let positions = self.positions(brokers, &self.offsets().0)?;
+        let mut bases = Vec::new();
+        for ((partition, basis), position) in (0..).zip(&*self.bases).zip(positions) {
+            let bounds = position.bounds;
+            let (named, count) = (self.bases.len(), bounds.partition_count);
+            if count > named {
+                return Err(StateError::Partitions { named, count });
+            }
+            let continues = basis.end <= bounds.high_watermark
+                && (basis.end <= bounds.log_start || position.epoch == basis.epoch);
+            let Some(epoch) = bounds.last_epoch.filter(|_| continues) else {
+                return Err(StateError::Refused {
+                    topic: self.topic.clone(),
+                    partition,
+                    refusal: Refusal::Truncated,
+                });
+            };
+            bases.push(Basis {
+                start: bounds.log_start.min(bounds.high_watermark),
+                end: bounds.high_watermark,
+                epoch: epoch.0,
+                partition_count: basis.partition_count,
+                is_partial: true,
+                ..Basis::default()
+            });
+        }
+        Ok(ResolvedCut {
+            time_ms: None,
+            bases: bases.into(),
+            ..self.clone()
+        })
     }
 
     pub fn offsets(&self) -> Cut {

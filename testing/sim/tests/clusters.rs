@@ -336,25 +336,45 @@ fn operations_under_faults_lose_nothing_and_the_balancer_comes_to_rest() {
     }
 }
 
-#[test]
-fn an_undo_equals_a_replay_without_the_job_despite_writers_and_killed_leaders() {
+/// Runs the seeds of an undo, and checks that they have met all `wanted` cases.
+fn run_undos(seeds: u64, run: fn(u64) -> Result<Counts, Failure>, wanted: &[&str]) {
     let counts = Mutex::new(Counts::new());
-    in_parallel(quick_or_long(10, 40), |seed| {
-        let ran = copies::undo::run(seed).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+    in_parallel(seeds, |seed| {
+        let ran = run(seed).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
         for (what, count) in ran {
             *counts.lock().unwrap().entry(what).or_default() += count;
         }
     });
     let counts = counts.into_inner().unwrap();
-    for what in [
+    for what in wanted {
+        assert!(counts.get(what) > Some(&0), "no {what}: {counts:?}");
+    }
+}
+
+#[test]
+fn an_undo_equals_a_replay_without_the_job_despite_writers_and_killed_leaders() {
+    let wanted = [
         "keys corrected",
         "keys with conflicts",
         "leaders killed during an undo",
         "undos that a leader refused",
         "undos that the client aborted",
-    ] {
-        assert!(counts.get(what) > Some(&0), "no {what}: {counts:?}");
-    }
+    ];
+    run_undos(quick_or_long(10, 40), copies::undo::run, &wanted);
+}
+
+#[test]
+fn a_live_undo_overwrites_no_good_write_and_lists_every_key_that_it_leaves() {
+    let wanted = [
+        "keys that equal the replay",
+        "keys that a stale writer wrote",
+        "leaders killed during an undo",
+        "interrupted undos",
+        "in-transaction",
+        "busy",
+        "returned",
+    ];
+    run_undos(quick_or_long(12, 60), copies::undo::live::run, &wanted);
 }
 
 #[test]

@@ -28,6 +28,7 @@ use crate::registry::Registry;
 
 const ORDERS: &str = "demo-orders";
 const ACCOUNTS: &str = "demo-accounts";
+const JOB: &str = "limit-job";
 const ORDER_SCHEMA: &str = r#"{"type": "record", "name": "Order", "namespace": "demo", "fields": [
     {"name": "account", "type": "string"},
     {"name": "item", "type": "string"},
@@ -135,6 +136,8 @@ fn keep_running(name: &'static str, mut step: impl FnMut() -> Outcome + Send + '
 
 struct Shop {
     producer: Producer,
+    /// The faulty job has its own client id, by which an undo finds it.
+    job: Producer,
     encoder: Encoder,
     rng: StdRng,
     steps: u64,
@@ -168,6 +171,10 @@ impl Shop {
         let schema = registry.parsed(&content, &subject)?.into();
         let mut shop = Shop {
             producer: Producer::new(cluster),
+            job: Producer::new(Cluster::connect(ClientOptions {
+                client_id: JOB.to_owned(),
+                ..options.clone()
+            })?),
             encoder: Encoder {
                 part: Part::Value,
                 id,
@@ -179,7 +186,7 @@ impl Shop {
         };
         shop.update_accounts(1..=ACCOUNT_COUNT, "sign-up", |_| {})?;
         let backlog: Outcome<Vec<_>> = (0..200).map(|_| Ok(shop.order()?.0)).collect();
-        shop.send(ORDERS, &backlog?)?;
+        send(&mut shop.producer, ORDERS, &backlog?)?;
         Ok(shop)
     }
 
@@ -187,7 +194,7 @@ impl Shop {
         std::thread::sleep(STEP);
         self.steps += 1;
         let (order, account, cents) = self.order()?;
-        self.send(ORDERS, &[order])?;
+        send(&mut self.producer, ORDERS, &[order])?;
         // Few accounts change at a time, so that most keep the faulty job's change as their last.
         if self.steps.is_multiple_of(8) {
             self.update_accounts([account], "checkout", |fields| {
@@ -201,9 +208,7 @@ impl Shop {
         }
         if self.steps % FAULT_INTERVAL_STEPS == FIRST_FAULT_STEP {
             let chosen = (1..=ACCOUNT_COUNT).step_by(3);
-            self.update_accounts(chosen, "limit-job", |fields| {
-                fields["credit_limit"] = json!(0)
-            })?;
+            self.update_accounts(chosen, JOB, |fields| fields["credit_limit"] = json!(0))?;
         }
         Ok(())
     }
@@ -274,19 +279,22 @@ impl Shop {
             }
         }
         drop(brokers);
-        self.send(ACCOUNTS, &records)
-    }
-
-    fn send(&mut self, topic: &str, records: &[Record]) -> Outcome {
-        // A deleted topic must not be created again by the send, or it could not be undeleted.
-        self.producer.cluster.existing_topics(&[topic.to_owned()])?;
-        for result in self.producer.send(topic, records)? {
-            if let DeliveryResult::Refused(error) | DeliveryResult::Unknown(error) = result {
-                return Err(Error::clone(&error).into());
-            }
+        match source {
+            JOB => send(&mut self.job, ACCOUNTS, &records),
+            _ => send(&mut self.producer, ACCOUNTS, &records),
         }
-        Ok(())
     }
+}
+
+fn send(producer: &mut Producer, topic: &str, records: &[Record]) -> Outcome {
+    // A deleted topic must not be created again by the send, or it could not be undeleted.
+    producer.cluster.existing_topics(&[topic.to_owned()])?;
+    for result in producer.send(topic, records)? {
+        if let DeliveryResult::Refused(error) | DeliveryResult::Unknown(error) = result {
+            return Err(Error::clone(&error).into());
+        }
+    }
+    Ok(())
 }
 
 fn account_key(number: u32) -> String {

@@ -5,7 +5,7 @@ use ottla_admin::blame::{Blamed, blame};
 use ottla_state::time_text;
 
 use super::printer::{Printer, listed};
-use super::read::{KeyArgs, slices};
+use super::read::{KeyArgs, Needs, slices};
 use super::select::FieldArgs;
 use super::writers::{WRITER_COLUMNS, print_unknown, writer_cells};
 use crate::arguments::ClientArgs;
@@ -21,7 +21,9 @@ pub(crate) struct BlameArgs {
 }
 
 pub(super) fn run(args: &BlameArgs, client: &ClientArgs) -> Outcome {
-    let (mut session, cut, keys) = args.of.open(args.values.formats, client)?;
+    let (mut session, cut, keys) = args
+        .of
+        .open(Needs::LastRecord, args.values.formats, client)?;
     let mut codec = args.values.decoder(&session, client);
     let mut cluster = session.another_cluster();
     let keys = slices(&keys);

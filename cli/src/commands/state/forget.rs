@@ -12,6 +12,7 @@ use ottla_admin::forget::Erasure;
 use ottla_state::key_search::{MANY_KEYS_LEVEL, Search, Status};
 use ottla_state::time_text;
 
+use super::topic_names;
 use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
 use crate::fault::{Exit, Fault, Outcome};
@@ -53,24 +54,11 @@ impl ForgetArgs {
             _ => Mode::List,
         }
     }
-
-    fn topics(&self) -> Outcome<Vec<&str>> {
-        let mut topics = Vec::new();
-        for topic in self.topic.split(',').map(str::trim) {
-            if topic.is_empty() {
-                return Err(Fault::usage("the name of a topic is empty"));
-            }
-            if !topics.contains(&topic) {
-                topics.push(topic);
-            }
-        }
-        Ok(topics)
-    }
 }
 
 pub(super) fn run(args: &ForgetArgs, client: &ClientArgs) -> Outcome {
     let mode = args.mode();
-    let topics = args.topics()?;
+    let topics = topic_names(&args.topic)?;
     let keys = args.keys.read(&topics, client)?;
     let prints_receipt = args.receipt.as_deref() == Some(Path::new("-"));
     let path = args.receipt.as_deref().filter(|_| !prints_receipt);
@@ -85,7 +73,7 @@ pub(super) fn run(args: &ForgetArgs, client: &ClientArgs) -> Outcome {
     let mut erasures = Vec::new();
     for topic in topics {
         let search = Search {
-            topic: topic.to_owned(),
+            topic,
             has_protobuf: keys.has_protobuf,
             drops_unused: mode != Mode::List,
             ..Search::default()

@@ -44,11 +44,19 @@ pub(super) struct KeyArgs {
     archive: ArchiveArgs,
 }
 
+/// The records of a key that must exist at the cut.
+#[derive(Clone, Copy)]
+pub(super) enum Needs {
+    LastRecord,
+    AllRecords,
+}
+
 impl KeyArgs {
     /// Opens the session and resolves the cut. Also returns the key's bytes, encoded with each
     /// version of its schema.
     pub(super) fn open(
         &self,
+        needs: Needs,
         formats: FormatArgs,
         client: &ClientArgs,
     ) -> Outcome<(Session, ResolvedCut, Vec<Vec<u8>>)> {
@@ -56,15 +64,25 @@ impl KeyArgs {
             true => decoded(&self.key, true)?,
             false => formats.key_bytes(&self.key)?,
         };
-        let (mut session, cut) = Session::reading_at(&self.archive, &self.state, client)?;
+        let at = self.state.at.parse()?;
+        let mut session = Session::reading(&self.archive, client)?;
         let encoders = self.schema.encoders(client, || session.schemas(client))?;
-        if encoders.is_empty() {
-            return Ok((session, cut, vec![typed]));
-        }
         let mut keys = key_encodings(&encoders, &typed, Encoder::encode)?;
-        let first = session.ask(|brokers| cut.history(brokers, &slices(&keys))?.next(brokers))?;
-        if first.is_none() {
-            keys = key_encodings(&encoders, &typed, Encoder::encode_bare)?;
+        let bare = key_encodings(&encoders, &typed, Encoder::encode_bare)?;
+        keys.extend(encoders.is_empty().then_some(typed));
+        let all = [&keys[..], &bare].concat();
+        let topic = &self.state.topic;
+        let cut = match needs {
+            Needs::LastRecord => session.resolve_cut_for_key(topic, &at, &slices(&all))?,
+            Needs::AllRecords => session.resolve_cut(topic, &at)?,
+        };
+        if cut.is_for_one_key() {
+            keys = all;
+        } else if !bare.is_empty()
+            && (session.ask(|brokers| cut.history(brokers, &slices(&keys))?.next(brokers))?)
+                .is_none()
+        {
+            keys = bare;
         }
         Ok((session, cut, keys))
     }
@@ -207,7 +225,11 @@ pub(super) fn decoded(text: &str, is_base64: bool) -> Outcome<Vec<u8>> {
 pub(super) fn get(args: &GetArgs, client: &ClientArgs) -> Outcome {
     let formats = args.destination.decode.formats;
     let selection = args.select.parse(&args.of.archive, formats)?;
-    let (mut session, cut, keys) = args.of.open(formats, client)?;
+    let needs = match selection.fold {
+        None => Needs::LastRecord,
+        Some(_) => Needs::AllRecords,
+    };
+    let (mut session, cut, keys) = args.of.open(needs, formats, client)?;
     let mut decode = select::decode(&session, &cut, &selection, client);
     let value = session.ask(|brokers| selection.get(brokers, &cut, &slices(&keys), &mut decode))?;
     select::print_removed(value.removed);
@@ -331,7 +353,8 @@ fn dump_typed(
 }
 
 pub(super) fn history(args: &HistoryArgs, client: &ClientArgs) -> Outcome {
-    let (mut session, cut, keys) = args.of.open(args.destination.decode.formats, client)?;
+    let formats = args.destination.decode.formats;
+    let (mut session, cut, keys) = args.of.open(Needs::AllRecords, formats, client)?;
     let mut decoder = args.destination.decoder(&session, client);
     let level = session.another_cluster().map(|mut it| it.feature_level());
     let level = level.transpose()?.unwrap_or_default();

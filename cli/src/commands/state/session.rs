@@ -25,6 +25,8 @@ use crate::progress::Meter;
 pub(super) use crate::progress::clear_progress;
 use crate::registry::archived::Schemas;
 
+pub(super) const INTERRUPTED_ID: &str = "E1727";
+
 pub(super) struct Session {
     /// When reading from an archive, the cluster is connected on first use.
     cluster: Option<Cluster>,
@@ -123,7 +125,7 @@ impl Session {
         };
         if self.is_stopped() {
             let what = "interrupted; nothing was kept";
-            return Err(Fault::new("E1727", Exit::Failed, what));
+            return Err(Fault::new(INTERRUPTED_ID, Exit::Failed, what));
         }
         Ok(outcome?)
     }
@@ -141,6 +143,20 @@ impl Session {
             Some(archive) => Ok(archive.resolve_cut(topic, at).inspect(print_cut_caveats)?),
             None => self.requested_cut(topic, at),
         }
+    }
+
+    /// Resolves a cut that need be exact only for the key with these encodings.
+    pub(super) fn resolve_cut_for_key(
+        &mut self,
+        topic: &str,
+        at: &At,
+        keys: &[&[u8]],
+    ) -> Outcome<ResolvedCut> {
+        if self.archive.is_some() || self.allows_partial {
+            return self.resolve_cut(topic, at);
+        }
+        self.ask(|brokers| ResolvedCut::for_key(brokers, topic, at, keys))
+            .inspect(print_live_cut_caveats)
     }
 
     /// Resolves a cut in the cluster, even if the session reads from an archive.

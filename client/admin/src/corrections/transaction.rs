@@ -26,6 +26,15 @@ pub fn warning_if_uncompacted(cluster: &mut Cluster, topic: &str) -> Option<Stri
     })
 }
 
+/// Aborts the transaction of a correction that was killed. It does nothing without the right to.
+pub(super) fn abort_unfinished(cluster: &mut Cluster, topic: &str) {
+    let id = transactional_id(topic);
+    let open = crate::transactions::list(cluster, &["Ongoing".to_owned()]).unwrap_or_default();
+    if open.iter().any(|it| it.0 == id) {
+        Transactions::start(cluster, &id, TIMEOUT_MS).ok();
+    }
+}
+
 /// Replaces the usual hint for a fenced producer, because the user cannot choose the id.
 pub(super) fn explained(error: Error) -> Error {
     match error.reason {
@@ -70,6 +79,25 @@ impl Transaction {
         &mut self.writer.producer
     }
 
+    /// Aborts the transaction if it is open, and returns what that has left in the log.
+    pub(super) fn abort(&mut self) -> Option<String> {
+        if !std::mem::take(&mut self.is_open) {
+            return None;
+        }
+        let outcome = match self.producer().end_transaction(false) {
+            Ok(()) => "the transaction was aborted",
+            Err(_) => "the transaction is not committed; run the command again to end it",
+        };
+        Some(match self.writer.appended {
+            0 => format!("{outcome}. It has no records, so the state is unchanged"),
+            count => format!(
+                "{outcome}. The state is unchanged for read_committed consumers, but the log \
+                 keeps {count} of its records, which read_uncommitted consumers (Java's default) \
+                 receive"
+            ),
+        })
+    }
+
     /// After an error, the transaction may or may not be committed.
     pub fn commit(mut self) -> Outcome<Committed> {
         self.is_open = false;
@@ -82,12 +110,8 @@ impl Transaction {
 
 impl Drop for Transaction {
     fn drop(&mut self) {
-        if self.is_open {
-            let notice = match self.producer().end_transaction(false) {
-                Ok(()) => "the transaction was aborted: the state is unchanged",
-                Err(_) => "the state is unchanged; run the command again to end its transaction",
-            };
-            self.producer().cluster.log_notice(notice);
+        if let Some(notice) = self.abort() {
+            self.producer().cluster.log_notice(&notice);
         }
     }
 }

@@ -1,294 +1,298 @@
 //! Undoes the chosen writes of a period field by field, and keeps all other changes.
 //! `docs/contributing/adr/0042-an-undo-is-a-merge-and-a-conditional-append.md` has the design.
 
+mod atomic;
+mod change_event;
 mod choice;
+mod constant_changes;
+mod gaps;
 mod history;
 mod key_ranges;
+mod live;
+mod live_keys;
 mod merge;
 mod newer;
 mod partial;
 mod passes;
 mod period;
+mod plan;
+mod prepared;
+mod records;
 mod replay;
 mod report;
-
-use std::cell::OnceCell;
+mod rules;
+mod slot;
+mod source;
+mod tail;
 
 use ottla_client::cluster::Cluster;
-use ottla_client::cut;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
-use ottla_client::record::Record;
-use ottla_client::record::brief::quoted;
-use ottla_client::state::Remote;
 use ottla_client::value_codec::ValueCodec;
-use ottla_client::visibility::Visibility;
-use ottla_protocol::error::ErrorCode;
-use ottla_state::{Brokers, Seen};
+use ottla_protocol::batch::Compression;
+use ottla_state::Brokers;
 
 pub use choice::{Choice, FieldPath, Header};
+pub use live::Live;
 pub use merge::Side;
 pub use period::Period;
+pub use prepared::Prepared;
 pub use replay::{Action, FieldChange};
 pub use report::{Line, Report};
+pub use rules::Rules;
 
-use super::transaction::{Committed, Transaction, explained, warning_if_uncompacted};
+use super::transaction::{Transaction, abort_unfinished};
 use crate::version::ORIGINS_LEVEL;
-use choice::UNDO_HEADER;
-use newer::Appended;
-use partial::Coverage;
-use passes::{KeyPlan, Pass, Passes};
-use period::Records;
+use live_keys::LiveKeys;
+use passes::{Pass, Passes};
+use plan::KeyPlan;
+use prepared::PreparedTopic;
 use report::Tally;
+use tail::Tail;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// One transaction corrects all keys.
+    Whole,
+    /// One transaction corrects the keys that are not [`Action::Unknown`].
+    Partial,
+    /// Conditional appends correct each key that they can, while others write the topic.
+    Live,
+}
 
 pub struct Undo {
-    pub period: Period,
+    /// The period in each topic.
+    pub periods: Vec<Period>,
     pub choice: Choice,
+    pub rules: Rules,
     pub side: Side,
-    /// The id of a plan that the user has seen. The undo is refused if it makes other changes.
+    pub mode: Mode,
+    /// The id of a plan that the user has seen. The undo is refused if it has another one.
     pub plan: Option<String>,
 }
 
-/// An undo that is planned, and whose records are appended if it has a transaction.
-pub struct Prepared {
-    records: Records,
-    has_origins: bool,
-    warnings: Vec<String>,
-    tally: Tally,
-    coverage: Coverage,
-    appended: Appended,
+impl Mode {
+    /// A live undo is always allowed to be partial.
+    pub fn of(is_live: bool, allows_partial: bool) -> Mode {
+        match (is_live, allows_partial) {
+            (true, _) => Mode::Live,
+            (false, true) => Mode::Partial,
+            (false, false) => Mode::Whole,
+        }
+    }
+}
+
+/// Appends the corrections of an undo.
+pub enum Appender {
+    Transaction(Box<Transaction>),
+    Live(Box<Live>),
+}
+
+impl Appender {
+    /// Returns the transaction that the caller must commit, if there is one.
+    pub fn into_transaction(self) -> Option<Transaction> {
+        match self {
+            Appender::Transaction(transaction) => Some(*transaction),
+            Appender::Live(_) => None,
+        }
+    }
+
+    /// Ends an undo that has failed, and says what it may have left in the log.
+    pub fn abandon(self) -> Option<String> {
+        match self {
+            Appender::Transaction(mut transaction) => transaction.abort(),
+            Appender::Live(live) => live.left_behind(),
+        }
+    }
+}
+
+/// The connections and the codec of a run.
+struct Context<'a> {
+    brokers: &'a mut dyn Brokers,
+    cluster: &'a mut Cluster,
+    codec: &'a mut dyn ValueCodec,
 }
 
 impl Undo {
-    /// Plans the undo, and passes each line of the plan to `list`. With a transaction, it also
-    /// appends the records. The caller then commits at once, or drops the transaction on an error.
+    pub fn is_live(&self) -> bool {
+        self.mode == Mode::Live
+    }
+
+    pub fn topics(&self) -> impl Iterator<Item = &str> {
+        self.periods.iter().map(|period| &period.from.topic[..])
+    }
+
+    /// Returns the appender for [`Undo::prepare`]. A transaction has the id of the topic whose
+    /// name sorts first.
+    pub fn begin(&self, cluster: Cluster, compression: Compression) -> Outcome<Appender> {
+        let topic = self.topics().min().unwrap_or_default();
+        Ok(match self.mode {
+            Mode::Live => Appender::Live(Live::new(cluster, compression).into()),
+            _ => Appender::Transaction(Transaction::begin(cluster, topic, compression)?.into()),
+        })
+    }
+
+    /// Plans the undo, and passes each line of the plan to `list`. With an appender, it also appends
+    /// the records. The caller then commits at once, or abandons the appender on an error.
     pub fn prepare<E: From<Error>>(
         &self,
         brokers: &mut dyn Brokers,
         cluster: &mut Cluster,
         codec: &mut dyn ValueCodec,
-        mut transaction: Option<&mut Transaction>,
+        mut appender: Option<&mut Appender>,
         mut list: impl FnMut(Line<'_>) -> Result<(), E>,
     ) -> Result<Prepared, E> {
         let has_origins = self.check(cluster)?;
-        let records = Records::find(brokers, &self.period, &self.choice.prefix)?;
-        let cut = &records.latest.cut;
-        let timestamp_type = cluster.topic_config(&cut.topic, "message.timestamp.type");
-        let passes = Passes {
-            chosen: (self.choice).among(brokers, codec, cut, records.of_period.clone())?,
-            records: &records,
-            choice: &self.choice,
-            side: self.side,
-            has_create_time: timestamp_type.as_deref() == Some("CreateTime"),
-            ranges: OnceCell::new(),
+        let of_topic = |period| Passes::new(self, period, brokers, cluster, codec);
+        let all: Vec<Passes<'_>> = self.periods.iter().map(of_topic).collect::<Outcome<_>>()?;
+        let context = &mut Context {
+            brokers,
+            cluster,
+            codec,
         };
-        if let Some(transaction) = transaction.as_mut().filter(|_| has_origins) {
-            let partitions = cut.offsets().0.into_iter().zip(records.undecided());
-            let seen = partitions.map(|(end, undecided)| Seen { end, undecided });
-            transaction.producer().seen = Some(seen.collect());
-        }
-        let mut pass = self.first_pass(brokers, codec, &passes)?;
-        let mut tally = Tally::new(pass.keyless);
-        let mut coverage = Coverage::new(cut.bases().len());
-        let mut appended = Appended::new(records.latest.clone());
-        loop {
-            for plan in &pass.plans {
-                tally.add(plan);
-                coverage.add(plan);
-                report::lines(plan).try_for_each(&mut list)?;
+        let mut ready = self.check_plan(context, &all, appender.is_some())?;
+        let mut tally = Tally::default();
+        let mut topics = Vec::new();
+        for passes in all {
+            if let Some(Appender::Transaction(transaction)) = appender.as_deref_mut()
+                && has_origins
+            {
+                atomic::set_condition(transaction, &passes.records);
             }
-            let plans = std::mem::take(&mut pass.plans);
-            match &mut transaction {
-                Some(transaction) => append(plans, &self.period, transaction, &mut appended)?,
-                None => drop(plans),
+            let mut topic = PreparedTopic::new(&passes.records);
+            let mut first = Some(Vec::new());
+            while let Some(key) = first {
+                let pass = ready.take().map(Ok);
+                let mut pass =
+                    pass.unwrap_or_else(|| passes.pass(context.brokers, context.codec, &key))?;
+                first = pass.next.take();
+                tally.keyless += if key.is_empty() { pass.keyless } else { 0 };
+                let mut add = |plan: &KeyPlan, is_written_again: bool| {
+                    tally.add(plan);
+                    tally.written_again += u64::from(is_written_again);
+                    topic.coverage.add(plan);
+                    report::lines(passes.topic(), plan).try_for_each(&mut list)
+                };
+                if let Some(Appender::Live(live)) = appender.as_deref_mut() {
+                    correct_live(context, &passes, pass, live, &mut add)?;
+                    continue;
+                }
+                for (key, slot) in pass.slots {
+                    let plan = passes.plan(&key, &slot, context.codec);
+                    add(&plan, false)?;
+                    if let Some(Appender::Transaction(transaction)) = appender.as_deref_mut() {
+                        atomic::append(&plan, transaction, &mut topic.appended)?;
+                    }
+                }
             }
-            let Some(first) = pass.next else { break };
-            pass = passes.pass(brokers, codec, &first)?;
+            if let Some(Appender::Transaction(transaction)) = appender.as_deref_mut() {
+                atomic::flush(transaction, &mut topic.appended)?;
+            }
+            tally.add_topic(&passes);
+            topics.push((topic, passes.records));
         }
-        if let Some(key) = appended.written_by_others(brokers)?.first() {
-            return Err(
-                key_written(format!("another producer has written {}", quoted(key))).into(),
-            );
+        for (topic, _) in &mut topics {
+            atomic::check(context.brokers, &mut topic.appended)?;
+        }
+        let mut report = tally.report(self);
+        match tally.check_rules(self) {
+            Ok(warnings) => report.warnings.extend(warnings),
+            Err(error) if appender.is_none() => return Err(error.into()),
+            // The rules suited the keys before the first append, and later writes have changed that.
+            Err(error) => report.warnings.push(error.summary()),
         }
         Ok(Prepared {
-            warnings: self.warnings(&records, &tally),
-            records,
+            report,
             has_origins,
-            tally,
-            coverage,
-            appended,
+            topics,
         })
-    }
-
-    fn warnings(&self, records: &Records, tally: &Tally) -> Vec<String> {
-        let mut warnings = self.period.warnings.clone();
-        if records.ends_in_transaction {
-            let warning = "a transaction is open at the end of the period, and is not undone";
-            warnings.push(warning.to_owned());
-        }
-        if !self.choice.fields.is_empty() && tally.report().writes == 0 {
-            let warning = "no chosen write has changed such a field; a path cannot enter an array";
-            warnings.push(warning.to_owned());
-        }
-        warnings
     }
 
     /// Refuses an invalid request. Returns whether the brokers name the producers of records.
     fn check(&self, cluster: &mut Cluster) -> Outcome<bool> {
-        crate::own_topics::refuse("undoing writes in", &self.period.from.topic)?;
-        self.period.check_order()?;
+        self.rules.check(&self.choice.fields)?;
+        for (at, period) in self.periods.iter().enumerate() {
+            let topic = &period.from.topic;
+            crate::own_topics::refuse("undoing writes in", topic)?;
+            period.check_order()?;
+            if self.periods[..at].iter().any(|it| it.from.topic == *topic) {
+                return Err(Error::invalid_input(format!("\"{topic}\" is named twice")));
+            }
+            if at > 0 && period.from.time_ms.and(period.to.time_ms).is_none() {
+                let what = "the period of several topics must be given by times, not by offsets";
+                return Err(Error::invalid_input(what));
+            }
+        }
         let has_origins = cluster.feature_level()? >= ORIGINS_LEVEL;
-        if !has_origins && !self.choice.producer_ids.is_empty() {
-            return Err(needs_level());
+        if !has_origins && self.is_live() {
+            return Err(needs_level("the brokers check the keys of an append"));
+        }
+        if !has_origins && (!self.choice.producer_ids.is_empty() || self.choice.names_client()) {
+            return Err(needs_level("the brokers name the producers of records"));
         }
         Ok(has_origins)
     }
 
-    /// Returns the first pass, after comparing the whole plan with the one that the user has seen.
-    fn first_pass(
+    /// Goes through the whole plan if something in it may refuse the undo. Returns the pass if the
+    /// plan has only one, so that it is not read again.
+    fn check_plan(
         &self,
-        brokers: &mut dyn Brokers,
-        codec: &mut dyn ValueCodec,
-        passes: &Passes<'_>,
-    ) -> Outcome<Pass> {
-        let mut pass = passes.pass(brokers, codec, b"")?;
-        let Some(seen) = &self.plan else {
-            return Ok(pass);
-        };
-        let is_only_pass = pass.next.is_none();
-        let mut tally = Tally::new(0);
-        loop {
-            pass.plans.iter().for_each(|plan| tally.add(plan));
-            let Some(first) = &pass.next else { break };
-            pass.plans.clear();
-            pass = passes.pass(brokers, codec, first)?;
+        Context { brokers, codec, .. }: &mut Context<'_>,
+        all: &[Passes<'_>],
+        appends: bool,
+    ) -> Outcome<Option<Pass>> {
+        let may_be_partial = self.mode == Mode::Whole && !all.iter().all(Passes::is_exact);
+        if self.plan.is_none() && !(appends && (may_be_partial || !self.rules.is_empty())) {
+            return Ok(None);
         }
-        // A repeated request for a plan that has been applied succeeds without any change.
-        let report = tally.report();
-        let is_applied = report.keys == 0 && tally.has_corrected_key;
-        if report.plan != *seen && !is_applied {
-            let what = "the undo would now make other changes than its plan has shown";
-            return Err(Error::new(Reason::PlanChanged, ErrorKind::Conflict, what)
-                .hint("look at the new plan, and apply that"));
-        }
-        if is_only_pass {
-            return Ok(pass);
-        }
-        drop(pass);
-        passes.pass(brokers, codec, b"")
-    }
-}
-
-fn append(
-    mut plans: Vec<KeyPlan>,
-    period: &Period,
-    transaction: &mut Transaction,
-    appended: &mut Appended,
-) -> Outcome {
-    plans.retain(|plan| matches!(plan.correction.record, Some(Ok(_))));
-    if let Some(plan) = plans.iter().find(|plan| plan.notes.has_undecided) {
-        return Err(key_written(format!(
-            "an open transaction has written {}",
-            quoted(&plan.key)
-        )));
-    }
-    if plans.is_empty() {
-        return Ok(());
-    }
-    let writer = transaction.writer(&period.from.topic)?;
-    let header = (
-        UNDO_HEADER.as_bytes().to_vec(),
-        Some(cut::name(&period.from).into_bytes()),
-    );
-    let refused = |error: Error| match error.code {
-        Some(ErrorCode::OFFSET_OUT_OF_RANGE) => key_written(error.why.unwrap_or(error.what)),
-        _ => explained(error),
-    };
-    for plan in plans {
-        appended.add_key(&plan.key);
-        for mut record in plan.correction.record.into_iter().flatten() {
-            record.headers.retain(|(name, _)| *name != header.0);
-            record.headers.push(header.clone());
-            for &partition in &plan.partitions {
-                let record = Record {
-                    partition,
-                    ..record.clone()
-                };
-                writer.add(record).map_err(refused)?;
+        let mut tally = Tally::default();
+        let mut only_pass = None;
+        for passes in all {
+            let mut first = Some(Vec::new());
+            while let Some(key) = first {
+                let pass = passes.pass(*brokers, *codec, &key)?;
+                for (key, slot) in &pass.slots {
+                    tally.add(&passes.plan(key, slot, *codec));
+                }
+                first = pass.next.clone();
+                only_pass =
+                    Some(pass).filter(|_| all.len() == 1 && key.is_empty() && first.is_none());
             }
+            tally.add_topic(passes);
         }
+        tally.check_rules(self)?;
+        tally.check_id(self)?;
+        if appends && may_be_partial {
+            tally.check_whole()?;
+        }
+        Ok(only_pass)
     }
-    writer.flush().map_err(refused)?;
-    appended.add_positions(&mut writer.stored);
-    Ok(())
 }
 
-fn key_written(why: String) -> Error {
-    let what = "nothing was undone, because a key of the plan has a newer or undecided record";
-    Error::new(Reason::KeyWrittenSincePlan, ErrorKind::Conflict, what)
-        .why(why)
-        .hint("try again; if the keys are written often, undo fewer at a time or pause the writers")
+/// Corrects the keys of a pass. It calls `add` for those that are done, also after an error.
+fn correct_live<E: From<Error>>(
+    context: &mut Context<'_>,
+    passes: &Passes<'_>,
+    pass: Pass,
+    live: &mut Live,
+    add: &mut impl FnMut(&KeyPlan, bool) -> Result<(), E>,
+) -> Result<(), E> {
+    if pass.slots.values().any(|slot| slot.has_undecided) {
+        abort_unfinished(context.cluster, passes.topic());
+    }
+    let mut keys = LiveKeys::new(passes, context.codec, pass);
+    let mut tail = Tail::after(&passes.records);
+    let outcome = live.correct(context.brokers, passes.topic(), &mut tail, &mut keys);
+    live.corrected += keys.corrected;
+    for (plan, is_written_again) in keys.into_plans() {
+        add(&plan, is_written_again)?;
+    }
+    Ok(outcome?)
 }
 
-fn needs_level() -> Error {
-    let what = "the brokers name the producers of records only from feature level 2";
+fn needs_level(what: &str) -> Error {
+    let what = format!("{what} only from feature level 2");
     Error::new(Reason::StateUnsupported, ErrorKind::Other, what)
         .hint("finalise the cluster's upgrade")
-}
-
-impl Prepared {
-    /// Completes the report. The undo may be committed by now, so a failure is only a warning.
-    pub fn report(mut self, cluster: &mut Cluster, committed: Option<&Committed>) -> Report {
-        let mut report = self.tally.report();
-        report.warnings.append(&mut self.warnings);
-        if report.keys == 0 {
-            return report;
-        }
-        if let Some(committed) = committed {
-            let visible = committed.await_markers(cluster);
-            match visible.and_then(|()| self.appended.written_by_others(&mut Remote::new(cluster)))
-            {
-                Ok(keys) => report.concurrent = keys,
-                Err(error) => report.warnings.push(format!(
-                    "the undo is committed, but writes during its commit were not checked: {}",
-                    error.summary()
-                )),
-            }
-        }
-        let topic = &self.records.latest.cut.topic;
-        report
-            .warnings
-            .extend(warning_if_uncompacted(cluster, topic));
-        if let Err(error) = self.check_transactions(cluster, &mut report) {
-            let why = error.summary();
-            report
-                .warnings
-                .push(format!("a transaction may be undone only in part: {why}"));
-        }
-        report
-    }
-
-    fn check_transactions(&self, cluster: &mut Cluster, report: &mut Report) -> Outcome {
-        if self.coverage.is_empty() {
-            return Ok(());
-        }
-        if !self.has_origins {
-            return Err(needs_level());
-        }
-        let warnings = &mut report.warnings;
-        let count = self
-            .coverage
-            .check(&mut Remote::new(cluster), &self.records, warnings)?;
-        report.partial_transactions = count.unwrap_or(0);
-        if count.is_some() && Visibility::of(cluster)?.caveat().is_some() {
-            let what = "it may have records in topics that this user cannot describe";
-            return Err(Error::new(
-                Reason::NotAuthorized,
-                ErrorKind::AccessDenied,
-                what,
-            ));
-        }
-        Ok(())
-    }
 }
 
 #[cfg(test)]

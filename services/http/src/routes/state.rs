@@ -155,7 +155,15 @@ pub(crate) async fn key(
         params.when.is_partial(),
         formats(params.key_format, params.value_format),
     )?;
-    let cut = params.when.resolve(&topic, &mut rebuild).await?;
+    let cut = match selection.fold {
+        None => {
+            params
+                .when
+                .resolve_for_key(&topic, &key, &mut rebuild)
+                .await?
+        }
+        Some(_) => params.when.resolve(&topic, &mut rebuild).await?,
+    };
     let head = StateHeaders::of(&cut);
     let mut decoder = decoder(&rebuild.node, params.decode)
         .with_formats(formats(params.key_format, params.value_format));

@@ -138,6 +138,7 @@ fn of_operations(seed: u64, _: Option<Defect>) -> Ran {
 }
 
 fn of_undos(seed: u64, _: Option<Defect>) -> Ran {
-    let ran = cluster::copies::undo::run(seed).map_err(|failure| failure.to_string())?;
+    let mut ran = cluster::copies::undo::run(seed).map_err(|failure| failure.to_string())?;
+    ran.extend(cluster::copies::undo::live::run(seed).map_err(|failure| failure.to_string())?);
     Ok((ran.clone(), format!("{ran:#?}")))
 }

@@ -52,7 +52,7 @@ pub(super) struct Keys {
 }
 
 impl KeysArgs {
-    pub(super) fn read(&self, topics: &[&str], client: &ClientArgs) -> Outcome<Keys> {
+    pub(super) fn read(&self, topics: &[String], client: &ClientArgs) -> Outcome<Keys> {
         let text = self.keys.as_deref().map(files::read_text).transpose()?;
         let lines = match &text {
             Some(text) => lines(text).map_err(|why| self.invalid().why(why))?,
@@ -146,7 +146,7 @@ fn with_schema(typed: &str, encoders: &[Encoder], guids: &BTreeMap<i32, Uuid>) -
 /// Without the GUID of a schema, the search reports the keys that have one as uncertain.
 fn guids(
     encoders: &[Encoder],
-    topics: &[&str],
+    topics: &[String],
     client: &ClientArgs,
 ) -> Outcome<BTreeMap<i32, Uuid>> {
     let Some(topic) = topics.first().filter(|_| !encoders.is_empty()) else {

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use ottla_protocol::record::Record;
+use ottla_protocol::schema_id::Part;
 use ottla_state::topic::RecordPosition;
 use serde::{Deserialize, Serialize};
 
@@ -23,11 +24,14 @@ const NAMED_FIELDS_MAX: usize = 100;
 const CORRECTIONS_MAX: usize = 32;
 
 /// The value of [`UNDONE_HEADER`].
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Undone {
     records: VecDeque<(i32, i64)>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     fields: Vec<FieldPath>,
+    /// The fields that the undo has treated as sums. Later undos of the key do so too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    sums: Vec<FieldPath>,
     /// The [`checksum`] of the correction.
     crc: u32,
     /// The timestamp of the correction, unless the broker sets it. A later write with copied
@@ -83,6 +87,11 @@ pub(super) fn checksum<B: AsRef<[u8]>>(
     })
 }
 
+/// Whether the tombstone after a change event repeats this header of the event.
+pub(super) fn is_for_tombstone((name, _): &(Vec<u8>, Option<Vec<u8>>)) -> bool {
+    name == UNDO_HEADER.as_bytes() || name == Part::Key.header().as_bytes()
+}
+
 impl Undone {
     /// Returns `None` unless an undo has written the record.
     pub(super) fn of_record(record: &Record) -> Option<Undone> {
@@ -101,11 +110,10 @@ impl Undone {
         let is_before = |it: RecordPosition| it.partition != own.partition || it < own;
         let is_valid = undone.positions().all(is_before)
             && undone.records.len() <= NAMED_RECORDS_MAX
-            && undone.fields.len() <= NAMED_FIELDS_MAX
-            && undone
-                .fields
-                .iter()
-                .all(|it| (1..=DEPTH_MAX).contains(&it.0.len()));
+            && [&undone.fields, &undone.sums].iter().all(|paths| {
+                let has_valid_depth = |it: &FieldPath| (1..=DEPTH_MAX).contains(&it.0.len());
+                paths.len() <= NAMED_FIELDS_MAX && paths.iter().all(has_valid_depth)
+            });
         is_valid.then_some(undone)
     }
 
@@ -132,7 +140,13 @@ impl Undone {
         self.planned = (!is_timestamp).then_some(time_ms);
     }
 
-    pub(super) fn into_json(mut self, fields: &[FieldPath], crc: u32) -> Vec<u8> {
+    pub(super) fn into_json(
+        mut self,
+        fields: &[FieldPath],
+        sums: &[FieldPath],
+        crc: u32,
+    ) -> Vec<u8> {
+        self.sums = sums.to_vec();
         self.crc = crc;
         self.fields = fields.to_vec();
         serde_json::to_vec(&self).unwrap_or_default()
@@ -165,13 +179,20 @@ struct History<'a> {
 pub(super) fn replay(
     writes: &[Write],
     fields: &[FieldPath],
+    sums: &[FieldPath],
     visit: impl FnMut(&Write, Skipped),
 ) -> Replay {
     let history = History::of(writes);
+    let mut sums = sums.to_vec();
+    for path in history.corrections.values().flat_map(|it| &it.0.sums) {
+        if !sums.contains(path) && sums.len() < NAMED_FIELDS_MAX {
+            sums.push(path.clone());
+        }
+    }
     let chosen = writes.iter().filter(|it| it.role == Role::Chosen);
     let chosen = Skips::from_iter(chosen.map(|it| (it.version.position(), Vec::from_iter(fields))));
     let mut skips = history.with_undone(chosen.clone());
-    let mut replay = history.run(writes.len(), &skips, visit);
+    let mut replay = history.run(writes.len(), &skips, &sums, visit);
     skips.retain(|position, named| {
         let Some(own) = chosen.get(position) else {
             return true;
@@ -180,7 +201,7 @@ pub(super) fn replay(
         !named.is_empty()
     });
     if !skips.is_empty() {
-        replay.ignore_conflicts_of(&history.run(writes.len(), &skips, |_, _| {}));
+        replay.ignore_conflicts_of(&history.run(writes.len(), &skips, &sums, |_, _| {}));
     }
     replay
 }
@@ -210,7 +231,7 @@ impl<'a> History<'a> {
             let mut skips = Skips::new();
             add_skips(&mut skips, &undone);
             let result = history
-                .run(at, &history.with_undone(skips), |_, _| {})
+                .run(at, &history.with_undone(skips), &undone.sums, |_, _| {})
                 .later;
             history.corrections.insert(at, (undone, result));
         }
@@ -227,8 +248,14 @@ impl<'a> History<'a> {
         skips
     }
 
-    fn run(&self, end: usize, skips: &Skips<'_>, mut visit: impl FnMut(&Write, Skipped)) -> Replay {
-        let mut replay = Replay::default();
+    fn run(
+        &self,
+        end: usize,
+        skips: &Skips<'_>,
+        sums: &[FieldPath],
+        mut visit: impl FnMut(&Write, Skipped),
+    ) -> Replay {
+        let mut replay = Replay::new(sums.into());
         for (at, write) in self.writes[..end].iter().enumerate() {
             let fields = skips.get(&write.version.position());
             let skipped = match self.corrections.get(&at) {
@@ -251,7 +278,7 @@ impl Write {
     ) -> Skipped {
         let version = Rc::clone(&self.version);
         if self.role == Role::Initial {
-            *replay = Replay::from(version);
+            replay.restart(version);
             return Skipped::Nothing;
         }
         replay.add(version, skipped_fields)

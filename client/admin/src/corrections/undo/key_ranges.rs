@@ -1,10 +1,10 @@
 //! Divides the records of a large undo by ranges of keys, so that a pass reads only its own.
 
 use ottla_client::error::Outcome;
-use ottla_state::topic::{Pages, ResolvedCut};
 use ottla_state::{Brokers, Offsets};
 
-use super::period::Records;
+use super::records::Records;
+use super::source::Source;
 
 const SAMPLE_KEYS: u64 = 4096;
 const SAMPLE_KEY_BYTES_MAX: usize = 256;
@@ -33,17 +33,16 @@ impl KeyRanges {
         if count > RECORDS_MAX {
             return Ok(None);
         }
-        let cut = &all.latest.cut;
-        let bounds = bounds(sample(brokers, cut, chosen, prefix)?, first_bound);
+        let bounds = bounds(sample(brokers, &all.source, chosen, prefix)?, first_bound);
         let records = vec![vec![Offsets::default(); all.replayed.len()]; bounds.len() + 1];
         let mut ranges = KeyRanges { bounds, records };
         let mut found = 0;
-        let keys = Pages::of(cut, &all.replayed).keys_only();
-        keys.visit(brokers, |position, record| {
-            let index = ranges.index_of(record.key().unwrap_or_default());
-            ranges.records[index][position.partition as usize].insert(position.offset);
-            found += 1;
-        })?;
+        all.source
+            .keys(brokers, &all.replayed, |position, record| {
+                let index = ranges.index_of(record.key().unwrap_or_default());
+                ranges.records[index][position.partition as usize].insert(position.offset);
+                found += 1;
+            })?;
         // A query for keys omits what compaction has removed, while one for records reports it.
         Ok((found == count).then_some(ranges))
     }
@@ -62,15 +61,15 @@ impl KeyRanges {
 /// Returns the sorted keys of evenly spaced chosen records.
 fn sample(
     brokers: &mut dyn Brokers,
-    cut: &ResolvedCut,
+    source: &Source,
     chosen: &[Offsets],
     prefix: &[u8],
 ) -> Outcome<Vec<Vec<u8>>> {
     let step = chosen.iter().map(Offsets::len).sum::<u64>() / SAMPLE_KEYS + 1;
     let spaced = |all: &Offsets| Offsets::ascending(all.iter_from(0).step_by(step as usize));
-    let pages = Pages::of(cut, &Vec::from_iter(chosen.iter().map(spaced)));
+    let offsets = Vec::from_iter(chosen.iter().map(spaced));
     let mut keys = Vec::new();
-    pages.keys_only().visit(brokers, |_, record| {
+    source.keys(brokers, &offsets, |_, record| {
         if let Some(key) = record.key().filter(|key| key.starts_with(prefix)) {
             keys.push(key[..key.len().min(SAMPLE_KEY_BYTES_MAX)].to_vec());
         }

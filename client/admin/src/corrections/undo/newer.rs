@@ -35,6 +35,14 @@ impl Appended {
         }
     }
 
+    pub(super) fn topic(&self) -> &str {
+        &self.planned.cut.topic
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.key_hashes.is_empty()
+    }
+
     pub(super) fn add_key(&mut self, key: &[u8]) {
         self.key_hashes.push(hash(key));
     }
@@ -47,7 +55,7 @@ impl Appended {
 
     /// Returns the first keys that have a committed or undecided record which the plan lacks.
     pub(super) fn written_by_others(&mut self, brokers: &mut dyn Brokers) -> Outcome<Vec<Vec<u8>>> {
-        if self.key_hashes.is_empty() {
+        if self.is_empty() {
             return Ok(Vec::new());
         }
         self.key_hashes.sort_unstable();

@@ -1,136 +1,130 @@
-//! Plans the keys of the chosen writes in the order of their bytes. Each pass over the records
+//! Replays the keys of the chosen writes in the order of their bytes. Each pass over the records
 //! replays as many of the next keys as fit in memory.
 
-use std::cell::OnceCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::rc::Rc;
 
+use ottla_client::cluster::Cluster;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::record::brief::quoted;
 use ottla_client::value_codec::ValueCodec;
-use ottla_state::topic::{Entry, Pages, RecordPosition};
+use ottla_protocol::record::RecordRef;
+use ottla_state::topic::{Entry, RecordPosition};
 use ottla_state::{Brokers, Offsets};
 
-use super::choice::Choice;
-use super::history::{self, CopiedHeaders, Role, UNDONE_HEADER, Undone, Write};
+use super::choice::Chosen;
+use super::constant_changes::ConstantChanges;
+use super::gaps::Gap;
+use super::history::{self, Role, Undone, Write};
 use super::key_ranges::KeyRanges;
-use super::merge::Side;
-use super::period::Records;
-use super::replay::{Correction, Replay, Skipped};
-use crate::append_order::AppendOrder;
+use super::period::Period;
+use super::records::Records;
+use super::replay::{Replay, Skipped};
+use super::slot::{Notes, Slot};
+use super::{Undo, change_event};
 use crate::forget::is_erasure;
+use crate::json_memory::check_fields;
 use crate::version::Version;
 
 const MEMORY_BYTES_MAX: usize = 256 << 20;
 /// The approximate memory for a key, without its bytes and its records.
-const KEY_BYTES: usize = 400;
-
-/// The plan for one key.
-pub(super) struct KeyPlan {
-    pub(super) key: Vec<u8>,
-    /// The key as JSON, if it has a schema.
-    pub(super) decoded_key: Option<String>,
-    /// Consumers read partitions in any order, so each one that has the key gets the record.
-    pub(super) partitions: Vec<i32>,
-    pub(super) correction: Correction,
-    pub(super) notes: Notes,
-}
-
-/// What a replay has met among the records of a key.
-#[derive(Default)]
-pub(super) struct Notes {
-    /// The number of chosen writes.
-    pub(super) writes: u64,
-    /// The chosen writes, if the topic has transactions.
-    pub(super) skipped: Vec<(RecordPosition, Skipped)>,
-    pub(super) has_undecided: bool,
-    pub(super) has_undecodable: bool,
-    /// A later write has deleted the key, or retention has.
-    pub(super) is_gone: bool,
-    /// A correction follows a chosen write.
-    pub(super) is_corrected: bool,
-    /// The number of corrections that meet the conditions, but are not chosen. An exact copy of a
-    /// correction from before the period cannot be told from these.
-    pub(super) omitted: u64,
-    undone: Undone,
-}
-
-#[derive(Default)]
-struct Slot {
-    replay: Replay,
-    notes: Notes,
-    /// Set for a key that is in several partitions.
-    partitions: Vec<i32>,
-    /// An earlier undo has written the key since its first chosen write.
-    has_correction: bool,
-    /// The records of either kind of key. They are replayed when all are read.
-    buffered: AppendOrder<Version>,
-    buffered_bytes: usize,
-    copied_headers: CopiedHeaders,
-}
-
-impl Slot {
-    fn size_bytes(&self) -> usize {
-        self.replay.size_bytes()
-            + self.buffered_bytes
-            + size_of_val(&self.notes.skipped[..])
-            + self.notes.undone.size_bytes()
-    }
-}
+const KEY_BYTES: usize = size_of::<Slot>() + 100;
+/// How many records of a key's history are read to find the fields that every write changes.
+const SAMPLED_RECORDS_MAX: usize = 50;
 
 /// The keys of one pass.
 #[derive(Default)]
-struct Slots {
-    by_key: BTreeMap<Vec<u8>, Box<Slot>>,
+pub(super) struct Pass {
+    pub(super) slots: BTreeMap<Vec<u8>, Box<Slot>>,
+    /// The first key that is left to the next pass.
+    pub(super) next: Option<Vec<u8>>,
+    /// In the first pass, this is the number of chosen records without a key.
+    pub(super) keyless: u64,
     /// These offsets include all replayed records of the keys.
     records: Vec<Offsets>,
     size_bytes: usize,
-    /// The first key that is left to the next pass.
-    end: Option<Vec<u8>>,
 }
 
-impl Slots {
+impl Pass {
     fn get(&mut self, key: Option<&[u8]>) -> Option<&mut Slot> {
-        let key = key.filter(|key| self.end.as_deref().is_none_or(|end| *key < end))?;
-        self.by_key.get_mut(key).map(Box::as_mut)
+        let key = key.filter(|key| self.next.as_deref().is_none_or(|next| *key < next))?;
+        self.slots.get_mut(key).map(Box::as_mut)
     }
 
     fn shrink_to(&mut self, memory_bytes: usize) {
         while self.size_bytes > memory_bytes
-            && self.by_key.len() > 1
-            && let Some((key, slot)) = self.by_key.pop_last()
+            && self.slots.len() > 1
+            && let Some((key, slot)) = self.slots.pop_last()
         {
             self.size_bytes -= KEY_BYTES + key.len() + slot.size_bytes();
-            self.end = Some(key);
+            self.next = Some(key);
         }
     }
 }
 
+/// The passes over one topic.
 pub(super) struct Passes<'a> {
-    pub(super) records: &'a Records,
-    pub(super) chosen: Vec<Offsets>,
-    pub(super) choice: &'a Choice,
-    pub(super) side: Side,
+    pub(super) undo: &'a Undo,
+    pub(super) period: &'a Period,
+    pub(super) records: Records,
+    pub(super) chosen: Chosen,
+    /// The records whose keys are replayed: the chosen ones, and those that may hide one.
+    candidates: Vec<Offsets>,
     /// The topic is known to keep the timestamps that producers set.
     pub(super) has_create_time: bool,
+    /// The memory for the fields of one value.
+    field_memory_bytes: usize,
     /// The second pass sets this.
-    pub(super) ranges: OnceCell<Option<KeyRanges>>,
-}
-
-pub(super) struct Pass {
-    pub(super) plans: Vec<KeyPlan>,
-    /// The first key of the next pass.
-    pub(super) next: Option<Vec<u8>>,
-    /// In the first pass, this is the number of chosen records without a key.
-    pub(super) keyless: u64,
+    ranges: OnceCell<Option<KeyRanges>>,
+    pub(super) constant_changes: RefCell<ConstantChanges>,
 }
 
 fn has(sets: &[Offsets], position: RecordPosition) -> bool {
     sets[position.partition as usize].contains(position.offset)
 }
 
-impl Passes<'_> {
-    /// Plans the keys from `first` on.
+impl<'a> Passes<'a> {
+    pub(super) fn new(
+        undo: &'a Undo,
+        period: &'a Period,
+        brokers: &mut dyn Brokers,
+        cluster: &mut Cluster,
+        codec: &mut dyn ValueCodec,
+    ) -> Outcome<Passes<'a>> {
+        let timestamp_type = cluster.topic_config(&period.from.topic, "message.timestamp.type");
+        let records = Records::find(brokers, period, &undo.choice.prefix)?;
+        let chosen = undo.choice.among(brokers, codec, &records)?;
+        let mut candidates = chosen.certain.clone();
+        for (at, candidates) in candidates.iter_mut().enumerate() {
+            *candidates |= &chosen.of_unknown_writers[at];
+            let since = &records.replayed[at] - &records.initial[at];
+            *candidates |= &records.losses[at].suspects(&since);
+        }
+        Ok(Passes {
+            undo,
+            period,
+            records,
+            chosen,
+            candidates,
+            has_create_time: timestamp_type.as_deref() == Some("CreateTime"),
+            field_memory_bytes: brokers.memory_bytes(),
+            ranges: OnceCell::new(),
+            constant_changes: RefCell::default(),
+        })
+    }
+
+    pub(super) fn topic(&self) -> &'a str {
+        &self.period.from.topic
+    }
+
+    /// Whether every key has the records that it needs, and every write a known writer if needed.
+    pub(super) fn is_exact(&self) -> bool {
+        self.period.is_in_window() && self.chosen.unknown_count() == 0
+    }
+
+    /// Replays the keys from `first` on.
     pub(super) fn pass(
         &self,
         brokers: &mut dyn Brokers,
@@ -138,127 +132,155 @@ impl Passes<'_> {
         first: &[u8],
     ) -> Outcome<Pass> {
         let memory_bytes = brokers.memory_bytes().min(MEMORY_BYTES_MAX);
-        let latest = &self.records.latest;
-        let keys_of = |offsets: &[Offsets]| Pages::of(&latest.cut, offsets).keys_only();
-        let mut slots = self.empty_slots(brokers, first)?;
-        let chosen = self.chosen.iter().zip(&slots.records);
-        let chosen = Vec::from_iter(chosen.map(|(chosen, of_range)| chosen & of_range));
-        let mut keyless = 0;
-        keys_of(&chosen).visit(brokers, |_, record| {
-            keyless += u64::from(record.key().is_none());
+        let Records { source, latest, .. } = &self.records;
+        let mut pass = self.empty_pass(brokers, first)?;
+        let candidates = self.candidates.iter().zip(&pass.records);
+        let candidates = Vec::from_iter(candidates.map(|(all, of_range)| all & of_range));
+        let sums = Rc::from(&self.undo.rules.sums[..]);
+        source.keys(brokers, &candidates, |position, record| {
+            let is_chosen = || has(&self.chosen.certain, position);
+            pass.keyless += u64::from(record.key().is_none() && is_chosen());
             if let Some(key) = record.key()
                 && key >= first
-                && key.starts_with(&self.choice.prefix)
-                && slots.end.as_deref().is_none_or(|end| key < end)
+                && self.undo.choice.takes_key(key)
+                && pass.next.as_deref().is_none_or(|next| key < next)
             {
-                slots.by_key.entry(key.to_vec()).or_insert_with(|| {
-                    slots.size_bytes += KEY_BYTES + key.len();
-                    Box::default()
+                pass.slots.entry(key.to_vec()).or_insert_with(|| {
+                    pass.size_bytes += KEY_BYTES + key.len();
+                    Box::new(Slot {
+                        replay: Replay::new(Rc::clone(&sums)),
+                        ..Slot::default()
+                    })
                 });
                 // The records take most of the memory.
-                slots.shrink_to(memory_bytes / 3);
+                pass.shrink_to(memory_bytes / 3);
             }
         })?;
-        if !slots.by_key.is_empty() {
-            latest
-                .scattered()
-                .keys_only()
-                .visit(brokers, |position, record| {
-                    if let Some(slot) = slots.get(record.key()) {
-                        slot.partitions.push(position.partition);
-                    }
-                })?;
-            keys_of(&self.records.undecided()).visit(brokers, |_, record| {
-                if let Some(slot) = slots.get(record.key()) {
-                    slot.notes.has_undecided = true;
-                }
-            })?;
-            self.read(brokers, codec, &mut slots, memory_bytes, false)?;
-            if slots.by_key.values().any(|slot| slot.has_correction) {
-                self.read(brokers, codec, &mut slots, memory_bytes, true)?;
-            }
-            self.read_append_times(brokers, &mut slots)?;
+        if pass.slots.is_empty() {
+            return Ok(pass);
         }
-        let plans = slots
-            .by_key
-            .into_iter()
-            .map(|(key, slot)| self.plan(key, *slot, codec));
-        Ok(Pass {
-            plans: plans.collect(),
-            next: slots.end,
-            keyless,
-        })
+        let scattered = latest.scattered().keys_only();
+        scattered.visit(brokers, |position, record| {
+            if let Some(slot) = pass.get(record.key()) {
+                slot.partitions.push(position.partition);
+            }
+        })?;
+        source.keys(brokers, &self.records.undecided(), |_, record| {
+            if let Some(slot) = pass.get(record.key()) {
+                slot.has_undecided = true;
+            }
+        })?;
+        self.read(brokers, codec, &mut pass, memory_bytes, false)?;
+        if pass.slots.values().any(|slot| slot.needs_buffer) {
+            self.read(brokers, codec, &mut pass, memory_bytes, true)?;
+        }
+        self.read_append_times(brokers, &mut pass)?;
+        pass.slots.values_mut().for_each(|slot| self.settle(slot));
+        if first.is_empty() {
+            self.sample_history(brokers, codec, &pass);
+        }
+        Ok(pass)
     }
 
-    fn empty_slots(&self, brokers: &mut dyn Brokers, first: &[u8]) -> Outcome<Slots> {
+    fn empty_pass(&self, brokers: &mut dyn Brokers, first: &[u8]) -> Outcome<Pass> {
         if !first.is_empty() && self.ranges.get().is_none() {
-            let prefix = &self.choice.prefix;
-            let ranges = KeyRanges::find(brokers, self.records, &self.chosen, prefix, first)?;
+            let prefix = &self.undo.choice.prefix;
+            let ranges = KeyRanges::find(brokers, &self.records, &self.candidates, prefix, first)?;
             self.ranges.get_or_init(|| ranges);
         }
-        let (records, end) = match self.ranges.get() {
+        let (records, next) = match self.ranges.get() {
             Some(Some(ranges)) => ranges.range_of(first),
             _ => (&self.records.replayed[..], None),
         };
-        Ok(Slots {
+        Ok(Pass {
             records: records.to_vec(),
-            end,
-            ..Slots::default()
+            next,
+            ..Pass::default()
         })
     }
 
-    /// A repeated read buffers the records of the keys that have a correction.
+    pub(super) fn version(&self, entry: Entry, codec: &mut dyn ValueCodec) -> Outcome<Version> {
+        let mut version = Version::of(entry, self.topic(), codec)?;
+        check_fields(&version, self.field_memory_bytes)?;
+        change_event::unwrap(&mut version);
+        Ok(version)
+    }
+
+    /// A repeated read buffers the records of the keys that need that.
     fn read(
         &self,
         brokers: &mut dyn Brokers,
         codec: &mut dyn ValueCodec,
-        slots: &mut Slots,
+        pass: &mut Pass,
         memory_bytes: usize,
         is_repeated: bool,
     ) -> Outcome {
-        let cut = &self.records.latest.cut;
-        let mut pages = Pages::of(cut, &slots.records);
-        while let Some(page) = pages.next(brokers)? {
-            page.each(|record| {
-                let slot = slots.get(record.key());
-                let Some(slot) = slot.filter(|it| !is_repeated || it.has_correction) else {
-                    return Ok(());
-                };
-                let entry = Entry {
-                    partition: page.partition,
-                    record: record.to_owned(),
-                };
-                let mut version = Version::of(entry, &cut.topic, codec)?;
-                slot.copied_headers.remove_from(&mut version);
-                let before = slot.size_bytes();
-                if slot.partitions.is_empty() && !is_repeated {
-                    self.replay(slot, version);
-                } else {
-                    slot.buffered_bytes += version.size_bytes();
-                    slot.buffered.push(version.position(), version);
-                }
-                let after = slot.size_bytes();
-                if after - slot.replay.size_bytes() > memory_bytes {
-                    let key = quoted(record.key().unwrap_or_default());
-                    let what = format!("the records of key {key} do not fit in memory");
-                    return Err(
-                        Error::new(Reason::StateRebuildFailed, ErrorKind::Other, what)
-                            .hint("leave the key out with a condition such as key!=NAME"),
-                    );
-                }
-                slots.size_bytes = slots.size_bytes - before + after;
-                slots.shrink_to(memory_bytes);
-                Ok(())
-            })?;
+        let offsets = pass.records.clone();
+        let visit = |partition, record: &RecordRef<'_>| {
+            let slot = pass.get(record.key());
+            let Some(slot) = slot.filter(|it| !is_repeated || it.needs_buffer) else {
+                return Ok(());
+            };
+            let entry = Entry {
+                partition,
+                record: record.to_owned(),
+            };
+            let mut version = self.version(entry, codec)?;
+            slot.copied_headers.remove_from(&mut version);
+            let before = slot.size_bytes();
+            if !is_repeated {
+                self.note_gap(slot, &version);
+            }
+            if slot.partitions.is_empty() && !is_repeated {
+                self.replay(slot, version);
+            } else {
+                slot.buffered_bytes += version.size_bytes();
+                slot.buffered.push(version.position(), version);
+            }
+            let after = slot.size_bytes();
+            if after - slot.replay.size_bytes() > memory_bytes {
+                let key = quoted(record.key().unwrap_or_default());
+                let what = format!("the records of key {key} do not fit in memory");
+                return Err(
+                    Error::new(Reason::StateRebuildFailed, ErrorKind::Other, what)
+                        .hint("leave the key out with a condition such as key!=NAME"),
+                );
+            }
+            pass.size_bytes = pass.size_bytes - before + after;
+            pass.shrink_to(memory_bytes);
+            Ok(())
+        };
+        self.records.source.records(brokers, &offsets, visit)
+    }
+
+    /// Notes what the key may lack before a record. The records come by partition and offset.
+    fn note_gap(&self, slot: &mut Slot, version: &Version) {
+        let position = version.position();
+        let last = slot.last_read.replace(position);
+        let previous = last.filter(|it| it.partition == position.partition);
+        // The latest state does not tell of a partition in which the key has expired.
+        slot.needs_buffer |= last != previous && slot.partitions.is_empty();
+        slot.records = slot.records.saturating_add(1);
+        if has(&self.records.initial, position) {
+            slot.has_initial = true;
+            return;
         }
-        Ok(())
+        let losses = &self.records.losses[position.partition as usize];
+        let gap = losses.before(previous.map(|it| it.offset), position.offset);
+        slot.gap = slot.gap.max(gap);
+        slot.has_chosen |= has(&self.chosen.certain, position);
+        if has(&self.chosen.of_unknown_writers, position) && self.undo.choice.takes_kind_of(version)
+        {
+            slot.gap = Gap::InPeriod;
+        }
     }
 
     fn write(&self, version: Version) -> Write {
+        let is_chosen = |position| has(&self.chosen.certain, position);
         let role = match version.position() {
             position if has(&self.records.initial, position) => Role::Initial,
             _ if is_erasure(&version.entry) => Role::Other,
-            position if has(&self.chosen, position) && self.choice.takes_kind_of(&version) => {
+            position if is_chosen(position) && self.undo.choice.takes_kind_of(&version) => {
                 Role::Chosen
             }
             _ => Role::Other,
@@ -269,108 +291,127 @@ impl Passes<'_> {
         }
     }
 
-    fn replay(&self, slot: &mut Slot, version: Version) {
+    /// Adds the key's next record, which is in the same partition as the others.
+    pub(super) fn replay(&self, slot: &mut Slot, version: Version) {
         let write = self.write(version);
-        let fields = (write.role == Role::Chosen).then(|| Vec::from_iter(&self.choice.fields));
+        let is_chosen = write.role == Role::Chosen;
+        let is_correction = Undone::of(&write.version).is_some();
+        if let Some(last) = slot.replay.last.as_ref().filter(|_| !is_correction) {
+            let values = [&last.json, &write.version.json];
+            self.constant_changes.borrow_mut().add(values, is_chosen);
+        }
+        let fields = is_chosen.then(|| Vec::from_iter(&self.undo.choice.fields));
         let skipped = write.add_to(&mut slot.replay, fields.as_deref());
         self.note(&mut slot.notes, &write, skipped);
-        slot.has_correction |= slot.notes.writes > 0 && Undone::of(&write.version).is_some();
+        slot.needs_buffer |= slot.notes.writes > 0 && is_correction;
     }
 
     fn note(&self, notes: &mut Notes, Write { version, role }: &Write, skipped: Skipped) {
+        let position = version.position();
+        let meets_conditions = has(&self.chosen.certain, position);
         notes.has_undecodable |= version.is_undecodable;
+        notes.has_event |= version.event.is_some();
         if Undone::of_record(&version.entry.record).is_some() {
             notes.is_corrected |= notes.writes > 0;
-            notes.omitted +=
-                u64::from(*role == Role::Other && has(&self.chosen, version.position()));
+            notes.omitted += u64::from(*role == Role::Other && meets_conditions);
         }
         notes.is_gone = version.json.is_none()
             && skipped == Skipped::Nothing
-            && (notes.writes > 0
-                || has(&self.chosen, version.position()) && is_erasure(&version.entry));
+            && (notes.writes > 0 || meets_conditions && is_erasure(&version.entry));
         if *role == Role::Chosen && skipped != Skipped::Nothing {
+            let place = (self.topic(), position.partition, position.offset);
+            let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(place);
             notes.writes += 1;
-            notes.undone.add(version.position());
+            notes.writes_hash = notes.writes_hash.wrapping_add(hash);
+            notes.undone.add(position);
             if self.records.latest.cut.may_have_open_transactions {
-                notes.skipped.push((version.position(), skipped));
+                notes.skipped.push((position, skipped));
             }
         }
     }
 
-    fn read_append_times(&self, brokers: &mut dyn Brokers, slots: &mut Slots) -> Outcome {
-        let mut offsets = vec![Offsets::default(); self.chosen.len()];
-        for slot in slots.by_key.values() {
+    fn read_append_times(&self, brokers: &mut dyn Brokers, pass: &mut Pass) -> Outcome {
+        let mut offsets = vec![Offsets::default(); self.candidates.len()];
+        for slot in pass.slots.values() {
             slot.buffered.add_offsets_to(&mut offsets);
         }
         let mut untimed: u64 = offsets.iter().map(Offsets::len).sum();
-        let keys = Pages::of(&self.records.latest.cut, &offsets).keys_only();
-        keys.visit(brokers, |position, record| {
-            if let Some(slot) = slots.get(record.key()) {
+        (self.records.source).keys(brokers, &offsets, |position, record| {
+            if let Some(slot) = pass.get(record.key()) {
                 untimed -= u64::from(slot.buffered.set_time(position, record.timestamp));
             }
         })?;
         if untimed > 0 {
-            let what = "compaction has removed records of the period while they were read";
-            return Err(Error::new(
-                Reason::CutOutsideWindow,
-                ErrorKind::NotFound,
-                what,
-            ));
+            return Err(compacted_meanwhile());
         }
         Ok(())
     }
 
-    fn plan(&self, key: Vec<u8>, mut slot: Slot, codec: &mut dyn ValueCodec) -> KeyPlan {
-        let fields = &self.choice.fields;
-        let writes = Vec::from_iter(slot.buffered.into_sorted().map(|it| self.write(it)));
+    /// Replays the buffered records, and compares the key's last record with the latest state.
+    fn settle(&self, slot: &mut Slot) {
+        let Records { latest, losses, .. } = &self.records;
+        let buffered = std::mem::take(&mut slot.buffered).into_sorted();
+        let writes = Vec::from_iter(buffered.map(|it| self.write(it)));
         if !writes.is_empty() {
-            slot.notes = Notes {
-                has_undecided: slot.notes.has_undecided,
-                ..Notes::default()
-            };
-            slot.replay = history::replay(&writes, fields, |write, skipped| {
-                self.note(&mut slot.notes, write, skipped)
-            });
+            let Undo { choice, rules, .. } = self.undo;
+            slot.notes = Notes::default();
+            slot.replay =
+                history::replay(&writes, &choice.fields, &rules.sums, |write, skipped| {
+                    self.note(&mut slot.notes, write, skipped)
+                });
         }
-        let mut plan = KeyPlan {
-            key,
-            decoded_key: None,
-            partitions: slot.partitions,
-            correction: Correction::default(),
-            notes: slot.notes,
-        };
-        let latest = &self.records.latest;
-        // The replay ends elsewhere if a record from before the period hides all its records.
-        let last = slot.replay.last.as_ref();
-        let Some(last) = last.filter(|it| it.json.is_none() || latest.has(it.position())) else {
-            return plan;
+        let Some(last) = &slot.replay.last else {
+            return;
         };
         let RecordPosition { partition, offset } = last.position();
         if offset < self.records.log_starts[partition as usize] {
-            plan.notes.is_gone = true;
-            return plan;
+            slot.notes.is_gone = true;
+            return;
         }
-        if plan.partitions.is_empty() {
-            plan.partitions.push(partition);
+        // The replay ends elsewhere if a record from before the period hides all its records.
+        slot.is_current = last.json.is_none() || latest.has(last.position());
+        // A good deletion is final, whatever came before it.
+        let may_be_chosen = has(&self.chosen.of_unknown_writers, last.position());
+        if last.json.is_none() && slot.replay.ends_in_kept_record() && !may_be_chosen {
+            slot.gap = Gap::None;
+            return;
         }
-        let topic = &latest.cut.topic;
-        plan.correction = slot.replay.finish(self.side, fields, topic, codec);
-        let mut undone = std::mem::take(&mut plan.notes.undone);
-        if let Some(Ok(record)) = &mut plan.correction.record {
-            // With its old timestamp, retention could delete the record immediately.
-            record.timestamp_ms = ottla_platform::wall_ms();
-            undone.set_time(record.timestamp_ms, self.has_create_time);
-            let crc = history::checksum(&record.key, &record.value, &record.headers);
-            record
-                .headers
-                .retain(|(name, _)| name != UNDONE_HEADER.as_bytes());
-            record
-                .headers
-                .push((UNDONE_HEADER.into(), Some(undone.into_json(fields, crc))));
+        if last.entry.record.value.is_none() && !latest.tombstones(partition).contains(offset) {
+            slot.gap = slot.gap.max(losses[partition as usize].after(offset));
         }
-        let mut only_key = last.entry.clone();
-        only_key.record.value = None;
-        plan.decoded_key = codec.decoded(topic, &only_key).key.map(|json| json.text);
-        plan
+        // The key's earlier value may have been in another partition.
+        if !slot.has_initial && losses.iter().any(|it| it.lacks_start) {
+            slot.gap = slot.gap.max(Gap::OutsidePeriod);
+        }
     }
+
+    /// If too few good writes have followed the chosen ones, this looks at some earlier writes. The
+    /// result is only a hint, so an error does not fail the undo.
+    fn sample_history(&self, brokers: &mut dyn Brokers, codec: &mut dyn ValueCodec, pass: &Pass) {
+        let mut found = self.constant_changes.borrow_mut();
+        let mut slots = pass.slots.iter();
+        let first = slots.find(|(_, slot)| slot.has_initial && slot.notes.writes > 0);
+        let Some((key, _)) = first.filter(|_| found.lacks_good_writes()) else {
+            return;
+        };
+        let mut sample = || -> Outcome {
+            let mut entries = self.period.from.history(brokers, &[key])?.into_entries();
+            let mut old = None;
+            for _ in 0..SAMPLED_RECORDS_MAX {
+                let Some(entry) = entries.next(brokers)? else {
+                    break;
+                };
+                let new = self.version(entry, codec)?.json;
+                found.add([&old, &new], false);
+                old = new;
+            }
+            Ok(())
+        };
+        sample().ok();
+    }
+}
+
+pub(super) fn compacted_meanwhile() -> Error {
+    let what = "compaction or retention has removed records of the topic while they were read";
+    Error::new(Reason::CutOutsideWindow, ErrorKind::NotFound, what).hint("run the undo again")
 }

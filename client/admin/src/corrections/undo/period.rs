@@ -1,8 +1,10 @@
-//! The period whose writes are undone, and the records that a replay of it needs.
+//! The period whose writes are undone.
 
 use ottla_client::error::{Error, Outcome};
-use ottla_state::topic::{ResolvedCut, State, window};
-use ottla_state::{At, Brokers, Cut, Offsets, StateError, time_text};
+use ottla_state::topic::{ResolvedCut, window};
+use ottla_state::{At, Brokers, Cut, StateError, time_text};
+
+use super::choice::Choice;
 
 /// A period has the records that are committed at `to`, but not yet at `from`.
 #[derive(Clone)]
@@ -14,28 +16,52 @@ pub struct Period {
 }
 
 impl Period {
-    /// Fails for a cut that only an archive has, because a replay needs every later record.
+    /// Resolves the period in each topic.
     pub fn resolve(
+        brokers: &mut dyn Brokers,
+        topics: &[String],
+        [from, to]: [&At; 2],
+        choice: &Choice,
+    ) -> Result<Vec<Period>, StateError> {
+        let mut cuts = [from.clone(), to.clone()];
+        // All topics get the same times, so that the period has each transaction in all or none.
+        if let [first, _, ..] = topics {
+            let now_ms = window(brokers, first)?.to_ms;
+            cuts = cuts.map(|at| match at {
+                At::Latest => At::Time(now_ms),
+                At::Age(age_ms) => At::Time(now_ms.saturating_sub(age_ms)),
+                at => at,
+            });
+        }
+        let [from, to] = &cuts;
+        let resolve = |topic: &String| Period::in_topic(brokers, topic, from, to, choice);
+        topics.iter().map(resolve).collect()
+    }
+
+    fn in_topic(
         brokers: &mut dyn Brokers,
         topic: &str,
         from: &At,
         to: &At,
+        choice: &Choice,
     ) -> Result<Period, StateError> {
-        let mut in_window = |at| match ResolvedCut::at(brokers, topic, at) {
-            Ok(ResolvedCut {
-                is_archived: true, ..
-            })
-            | Err(StateError::NotArchived { .. }) => Err(StateError::OutsideWindow {
-                topic: topic.to_owned(),
-                window: window(brokers, topic)?,
-            }),
-            cut => cut,
+        let start = ResolvedCut::partial_at(brokers, topic, from)?;
+        let resolve_end = match start.is_archived {
+            true => ResolvedCut::partial_at,
+            false => ResolvedCut::in_logs,
         };
         let mut period = Period {
-            from: in_window(from)?,
-            to: in_window(to)?,
+            from: start,
+            to: resolve_end(brokers, topic, to)?,
             warnings: Vec::new(),
         };
+        // A mistyped date must not delete every key.
+        if !choice.names_writer() && period.begins_before_topic(brokers)? {
+            return Err(StateError::OutsideWindow {
+                topic: topic.to_owned(),
+                window: window(brokers, topic)?,
+            });
+        }
         // Elsewhere an omitted partition counts as empty, which would undo its whole history.
         let count = period.from.bases().len();
         if let At::Offsets(Cut(named)) = from
@@ -50,7 +76,9 @@ impl Period {
         }
         // A user who copies the time of a faulty write expects that write to be undone.
         if let At::Time(time_ms) = *from
-            && let Ok(before) = ResolvedCut::at(brokers, topic, &At::Time(time_ms - 1))
+            && let Ok(before) = ResolvedCut::partial_at(brokers, topic, &At::Time(time_ms - 1))
+            && before.is_archived == period.from.is_archived
+            && before.is_partial() == period.from.is_partial()
             && before != period.from
         {
             period.warnings.push(format!(
@@ -60,6 +88,20 @@ impl Period {
             ));
         }
         Ok(period)
+    }
+
+    fn begins_before_topic(&self, brokers: &mut dyn Brokers) -> Result<bool, StateError> {
+        let Some(time_ms) = self.from.time_ms.filter(|_| self.from.is_partial()) else {
+            return Ok(false);
+        };
+        let positions = self.from.positions(brokers, &self.from.offsets().0)?;
+        let mut created = positions.iter().map(|it| it.bounds.created_ms);
+        Ok(created.all(|created_ms| created_ms > Some(time_ms)))
+    }
+
+    /// Whether the logs have every record that an undo of this period can need.
+    pub(super) fn is_in_window(&self) -> bool {
+        !self.from.is_archived && !self.from.is_partial()
     }
 
     pub(super) fn check_order(&self) -> Outcome {
@@ -72,75 +114,5 @@ impl Period {
             return Err(Error::invalid_input("the period ends before it begins"));
         }
         Ok(())
-    }
-}
-
-/// Sets of records, each by partition.
-pub(super) struct Records {
-    /// The latest state, with the keys that have expired since the period began.
-    pub(super) latest: State,
-    /// The records below these offsets have expired.
-    pub(super) log_starts: Vec<i64>,
-    pub(super) ends_in_transaction: bool,
-    pub(super) of_period: Vec<Offsets>,
-    /// The records with which keys entered the period, as far as the keys were written since.
-    pub(super) initial: Vec<Offsets>,
-    /// The initial records, and all that were committed since.
-    pub(super) replayed: Vec<Offsets>,
-}
-
-impl Records {
-    pub(super) fn find(
-        brokers: &mut dyn Brokers,
-        period: &Period,
-        prefix: &[u8],
-    ) -> Outcome<Records> {
-        let Period { from, to, .. } = period;
-        let before = from.state(brokers, prefix)?;
-        let first = before.resume().0;
-        let at_end = to.with_starts_of(from).committed(brokers, &first)?;
-        let now = ResolvedCut::at(brokers, &from.topic, &At::Latest)?;
-        if now.topic_id != from.topic_id {
-            return Err(StateError::UnknownTopic(now.topic).into());
-        }
-        let latest = now.with_starts_of(from).state(brokers, prefix)?;
-        let at_latest = latest.cut.committed(brokers, &first)?;
-        // This comes last, because it fails if compaction has passed the cut in the meantime.
-        let at_start = from.committed(brokers, &first)?;
-        let mut records = Records {
-            log_starts: now.bases().iter().map(|basis| basis.start).collect(),
-            latest,
-            ends_in_transaction: at_end.iter().any(|it| !it.undecided.is_empty()),
-            of_period: Vec::new(),
-            initial: Vec::new(),
-            replayed: Vec::new(),
-        };
-        for (at, committed) in at_latest.into_iter().enumerate() {
-            let partition = at as i32;
-            let mut since = committed.records;
-            let mut initial = Offsets::default();
-            // The topic may have gained partitions.
-            if let Some(at_start) = at_start.get(at) {
-                since = &since - &at_start.records;
-                initial = before.offsets(partition) - records.latest.offsets(partition);
-                // These may hide a record whose transaction was open when the period began.
-                initial |= &(before.offsets(partition) & &at_start.records);
-                initial |= &(before.tombstones(partition) & &at_start.records);
-            }
-            let of_period = at_end.get(at).map(|it| &it.records & &since);
-            records.of_period.push(of_period.unwrap_or_default());
-            since |= &initial;
-            records.replayed.push(since);
-            records.initial.push(initial);
-        }
-        Ok(records)
-    }
-
-    /// Returns the records whose transactions are open in the latest state.
-    pub(super) fn undecided(&self) -> Vec<Offsets> {
-        let partitions = 0..self.log_starts.len() as i32;
-        partitions
-            .map(|it| self.latest.undecided(it).clone())
-            .collect()
     }
 }

@@ -13,12 +13,18 @@ use ottla_client::row;
 use ottla_client::value_codec::ValueCodec;
 use ottla_protocol::schema_id::Part;
 
+use super::change_event;
 use super::choice::FieldPath;
 use super::merge::{Side, merge, without_change};
+use super::rules::{Fit, Rules, field, with_field, with_sums};
+use crate::forget::is_erasure;
 use crate::json::{Object, differences, is_same};
 use crate::version::Version;
 
 pub(super) type Value = Option<Bytes>;
+
+/// If more fields of a value have the same action, the value is listed as a whole.
+const LISTED_FIELDS_MAX: usize = 1_000;
 
 /// What an undo does to one field, or to a whole value.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -40,6 +46,16 @@ pub enum Action {
     Overwrite,
     /// The value with the earlier field cannot be encoded, so the key is left alone.
     Impossible,
+    /// A record that the key needs may be gone, or has an unknown writer. The key is left alone.
+    Unknown,
+    /// A live undo leaves the key alone, because another write came before each of its attempts.
+    Busy,
+    /// A live undo leaves the key alone, because it has a record in an open transaction.
+    InTransaction,
+    /// A live undo leaves the key alone, because it is in several partitions.
+    Scattered,
+    /// A live undo has corrected the field, and a later write has brought the faulty value back.
+    Returned,
 }
 
 impl Action {
@@ -49,6 +65,11 @@ impl Action {
             Action::Conflict => "conflict",
             Action::Overwrite => "overwrite",
             Action::Impossible => "impossible",
+            Action::Unknown => "unknown",
+            Action::Busy => "busy",
+            Action::InTransaction => "in-transaction",
+            Action::Scattered => "scattered",
+            Action::Returned => "returned",
         }
     }
 }
@@ -79,6 +100,9 @@ pub(super) struct Replay {
     earlier_of_others: Option<Value>,
     /// The results may have come from a decoded value.
     has_met_schema: bool,
+    /// The last record with a value, or with a change event.
+    last_present: Option<Rc<Version>>,
+    sums: Option<Rc<[FieldPath]>>,
 }
 
 /// The result for one key.
@@ -87,6 +111,17 @@ pub(super) struct Correction {
     pub(super) changes: Vec<FieldChange>,
     /// The record to append, or the reason why it cannot be built.
     pub(super) record: Option<Result<Record, String>>,
+    /// The record's value, in the form in which fields are compared.
+    pub(super) target: Value,
+}
+
+impl Correction {
+    /// Lists the changes that will not be made with the `reason` for that.
+    pub(super) fn replace_actions(&mut self, reason: Action) {
+        let all = self.changes.iter_mut();
+        let planned = all.filter(|it| it.action != Action::Conflict);
+        planned.for_each(|change| change.action = reason);
+    }
 }
 
 fn merged([old, new, earlier]: [&Value; 3], side: Side) -> Value {
@@ -112,22 +147,58 @@ fn with_fields<'f>(
 }
 
 impl Replay {
-    /// Begins with the key's record at the start of the period.
-    pub(super) fn from(version: Rc<Version>) -> Replay {
+    pub(super) fn new(sums: Rc<[FieldPath]>) -> Replay {
         Replay {
+            sums: Some(sums),
+            ..Replay::default()
+        }
+    }
+
+    pub(super) fn sums(&self) -> &[FieldPath] {
+        self.sums.as_deref().unwrap_or_default()
+    }
+
+    /// Begins again with a record whose value does not depend on the earlier ones.
+    pub(super) fn restart(&mut self, version: Rc<Version>) {
+        *self = Replay {
             has_met_schema: version.has_schema,
             later: version.json.clone(),
             earlier: version.json.clone(),
             last_kept: Some(Rc::clone(&version)),
             last_clean: Some(Rc::clone(&version)),
-            last: Some(version),
+            sums: self.sums.take(),
             ..Replay::default()
+        };
+        self.set_last(version);
+    }
+
+    fn set_last(&mut self, version: Rc<Version>) {
+        if version.entry.record.value.is_some() {
+            self.last_present = Some(Rc::clone(&version));
         }
+        self.last = Some(version);
+    }
+
+    /// Whether the last record is not undone.
+    pub(super) fn ends_in_kept_record(&self) -> bool {
+        let both = self.last.as_ref().zip(self.last_kept.as_ref());
+        both.is_some_and(|(last, kept)| Rc::ptr_eq(last, kept))
     }
 
     /// Adds the next record. A chosen one comes with the fields to undo, where none means all.
     pub(super) fn add(&mut self, version: Rc<Version>, chosen: Option<&[&FieldPath]>) -> Skipped {
         let old = self.last.as_ref().and_then(|last| last.json.clone());
+        // The tombstone after the event of a deletion is undone together with that event.
+        let follows_event = self.last.as_ref().is_some_and(|last| last.event.is_some());
+        let is_tombstone = version.entry.record.value.is_none() && !is_erasure(&version.entry);
+        if follows_event && old.is_none() && is_tombstone {
+            if self.ends_in_kept_record() {
+                self.restart(version);
+                return Skipped::Nothing;
+            }
+            self.set_last(version);
+            return Skipped::All;
+        }
         self.add_change(&old, version, chosen)
     }
 
@@ -139,7 +210,7 @@ impl Replay {
             if let Some(last) = self.last.as_ref().filter(|it| it.json != version.json) {
                 self.last_corrected = Some([last.json.clone(), self.later.clone()]);
             }
-            self.last = Some(version);
+            self.set_last(version);
             return Skipped::All;
         }
         self.add_change(result, version, None)
@@ -164,7 +235,7 @@ impl Replay {
         };
         // A deletion that is not undone is final, because it may have erased personal data.
         if skipped == Skipped::Nothing && new.is_none() {
-            *self = Replay::from(version);
+            self.restart(version);
             return skipped;
         }
         // A period that ends at the present includes the record of an earlier run.
@@ -179,14 +250,17 @@ impl Replay {
             && let Some(earlier) = self.earlier_result()
             && (is_written(&self.later) || earlier != self.later && is_written(&earlier))
         {
-            self.last = Some(version);
+            self.set_last(version);
             return Skipped::All;
         }
         if skipped != Skipped::All {
             self.has_met_schema |= version.has_schema;
             // Any write shows that its writer wants the key to exist, even if it changes nothing.
-            self.later = merged([old, &new, &self.later], Side::Later).or_else(|| new.clone());
-            self.earlier = merged([old, &new, &self.earlier], Side::Earlier);
+            let [later, earlier] = [[old, &new, &self.later], [old, &new, &self.earlier]];
+            let result = merged(later, Side::Later).or_else(|| new.clone());
+            let later = with_sums(later, result, self.sums());
+            self.earlier = with_sums(earlier, merged(earlier, Side::Earlier), self.sums());
+            self.later = later;
             self.last_kept = Some(Rc::clone(&version));
             if self.earlier == version.json {
                 self.last_clean = Some(Rc::clone(&version));
@@ -195,7 +269,7 @@ impl Replay {
         if skipped != Skipped::Nothing {
             self.last_chosen = Some([version.json.clone(), self.earlier.clone()]);
         }
-        self.last = Some(version);
+        self.set_last(version);
         skipped
     }
 
@@ -222,10 +296,17 @@ impl Replay {
             let corrected = merged([faulty, &self.later, then], Side::Later);
             earlier = merged([&self.later, &earlier, &corrected], Side::Later);
         }
-        Some(match &self.earlier_of_others {
-            Some(of_others) => merged([of_others, &earlier, &self.later], Side::Later),
-            None => earlier,
-        })
+        if let Some(of_others) = &self.earlier_of_others {
+            earlier = merged([of_others, &earlier, &self.later], Side::Later);
+        }
+        // A sum may return to its faulty value by chance.
+        for path in self.sums() {
+            let sum = field(&self.later, path);
+            if let Some(sum) = sum.filter(|_| sum == field(&self.earlier, path)) {
+                earlier = with_field(&earlier, path, sum.to_vec());
+            }
+        }
+        Some(earlier)
     }
 
     /// `others` is a replay that leaves out only the writes of other undos.
@@ -233,10 +314,23 @@ impl Replay {
         self.earlier_of_others = others.earlier_result();
     }
 
+    /// Returns the key's last value, or the one before its deletion.
+    fn last_value(&self) -> &Value {
+        match [&self.last, &self.last_present].map(Option::as_deref) {
+            [Some(last), _] | [_, Some(last)] if last.json.is_some() => &last.json,
+            _ => &self.later,
+        }
+    }
+
+    pub(super) fn fits(&self, rules: &Rules) -> Vec<Fit> {
+        rules.fits([self.last_value(), &self.later])
+    }
+
     pub(super) fn finish(
         &self,
         side: Side,
         fields: &[FieldPath],
+        rules: &Rules,
         topic: &str,
         codec: &mut dyn ValueCodec,
     ) -> Correction {
@@ -248,6 +342,8 @@ impl Replay {
             [] => result.clone(),
             _ => with_fields(&last.json, fields, result),
         });
+        let [later, earlier] =
+            [later, earlier].map(|result| with_fields(&result, rules.kept(), self.last_value()));
         let (target, of_conflicts) = match side {
             Side::Later => (&later, Action::Conflict),
             Side::Earlier => (&earlier, Action::Overwrite),
@@ -273,14 +369,21 @@ impl Replay {
             list(Action::Undo, values, &mut changes);
             is_changed = true;
         }
-        let record = is_changed.then(|| self.record(last, target, topic, codec));
-        if let Some(Err(_)) = record {
-            let planned = changes
-                .iter_mut()
-                .filter(|it| it.action != Action::Conflict);
-            planned.for_each(|change| change.action = Action::Impossible);
+        let faulty = self.last_chosen.as_ref().map_or(&None, |it| &it[0]);
+        let seen = [self.last_value(), &self.later, &self.earlier, faulty];
+        let target = match is_changed {
+            true => rules.with_raised_versions(target, &seen),
+            false => None,
+        };
+        let mut correction = Correction {
+            changes,
+            record: is_changed.then(|| self.record(last, &target, topic, codec)),
+            target,
+        };
+        if let Some(Err(_)) = correction.record {
+            correction.replace_actions(Action::Impossible);
         }
-        Correction { changes, record }
+        correction
     }
 
     fn record(
@@ -291,6 +394,22 @@ impl Replay {
         codec: &mut dyn ValueCodec,
     ) -> Result<Record, String> {
         let like = |version: &Version| row::of_entry(&version.entry).into_record();
+        if let Some(present) = &self.last_present
+            && let Some(event) = &present.event
+            && let Some(event) =
+                change_event::between(event, [&last.json, target], ottla_platform::wall_ms())
+        {
+            let value = match present.has_schema {
+                true => {
+                    codec.encode_like(topic, &present.entry, &String::from_utf8_lossy(&event))?
+                }
+                false => event,
+            };
+            return Ok(Record {
+                value: Some(value),
+                ..like(present)
+            });
+        }
         let Some(target) = target.as_deref() else {
             let mut record = Record {
                 value: None,
@@ -305,6 +424,9 @@ impl Replay {
         let clean = self.last_clean.as_deref();
         if kept.json.as_deref() == Some(target) {
             return Ok(like(kept));
+        }
+        if kept.event.is_some() {
+            return Err("only some of its values are change events".to_owned());
         }
         let is_object = |json| Object::parse(json, 0).is_some();
         let is_plain =
@@ -328,12 +450,21 @@ impl Replay {
 }
 
 fn list(action: Action, both: [&Value; 2], into: &mut Vec<FieldChange>) {
-    differences(both.map(Option::as_deref), &mut |field, [now, earlier]| {
-        into.push(FieldChange {
-            action,
-            field: field.to_owned(),
-            now: now.map(Vec::from),
-            earlier: earlier.map(Vec::from),
-        });
+    let change = |field: &str, [now, earlier]: [Option<&[u8]>; 2]| FieldChange {
+        action,
+        field: field.to_owned(),
+        now: now.map(Vec::from),
+        earlier: earlier.map(Vec::from),
+    };
+    let both = both.map(Option::as_deref);
+    let first = into.len();
+    differences(both, &mut |field, values| {
+        if into.len() <= first + LISTED_FIELDS_MAX {
+            into.push(change(field, values));
+        }
     });
+    if into.len() > first + LISTED_FIELDS_MAX {
+        into.truncate(first);
+        into.push(change("", both));
+    }
 }

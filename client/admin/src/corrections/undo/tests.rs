@@ -1,5 +1,7 @@
 //! Tests of the replay of one key. The simulator tests whole undos against a model.
 
+mod meanings;
+
 use ottla_client::record::decoded::Decoded;
 use ottla_client::value_codec::{Fields, ValueCodec};
 use ottla_protocol::record::Record;
@@ -11,7 +13,7 @@ use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 use super::history::{self, Role, UNDONE_HEADER, Write};
-use super::{Action, FieldPath, Side};
+use super::{Action, FieldPath, Rules, Side, change_event};
 use crate::fields::child_path;
 use crate::json::leaves;
 use crate::version::Version;
@@ -37,6 +39,16 @@ impl ValueCodec for NoSchemas {
 /// with the indexes of the values that it has undone. Returns the appended value, and the fields
 /// that are conflicts.
 fn undo(history: &str, fields: &[&str], side: Side) -> (Option<String>, Vec<String>) {
+    undo_with(history, fields, side, &Rules::default())
+}
+
+/// Like [`undo`]. The earlier undos had the same sums.
+fn undo_with(
+    history: &str,
+    fields: &[&str],
+    side: Side,
+    rules: &Rules,
+) -> (Option<String>, Vec<String>) {
     let fields: Vec<FieldPath> = fields
         .iter()
         .map(|it| it.parse().expect("it is a path"))
@@ -45,7 +57,8 @@ fn undo(history: &str, fields: &[&str], side: Side) -> (Option<String>, Vec<Stri
         let records = indexes
             .split(',')
             .filter_map(|it| Some((0, it.parse::<i64>().ok()?)));
-        let undone = json!({"records": Vec::from_iter(records), "fields": fields, "crc": crc});
+        let records = Vec::from_iter(records);
+        let undone = json!({"records": records, "fields": fields, "sums": rules.sums, "crc": crc});
         (UNDONE_HEADER.into(), Some(undone.to_string().into()))
     };
     let write = |(offset, written): (i64, &str)| {
@@ -64,10 +77,10 @@ fn undo(history: &str, fields: &[&str], side: Side) -> (Option<String>, Vec<Stri
             partition: 0,
             record,
         };
+        let mut version = Version::of(entry, "t", &mut NoSchemas).expect("it needs no registry");
+        change_event::unwrap(&mut version);
         Write {
-            version: Version::of(entry, "t", &mut NoSchemas)
-                .expect("it needs no registry")
-                .into(),
+            version: version.into(),
             role: if written.starts_with('!') {
                 Role::Chosen
             } else {
@@ -76,8 +89,8 @@ fn undo(history: &str, fields: &[&str], side: Side) -> (Option<String>, Vec<Stri
         }
     };
     let writes = Vec::from_iter((0..).zip(history.split('|')).map(write));
-    let correction =
-        history::replay(&writes, &fields, |_, _| {}).finish(side, &fields, "t", &mut NoSchemas);
+    let replay = history::replay(&writes, &fields, &rules.sums, |_, _| {});
+    let correction = replay.finish(side, &fields, rules, "t", &mut NoSchemas);
     let value = correction.record.map(|record| {
         let value = record.expect("it needs no schema").value;
         String::from_utf8_lossy(value.as_deref().unwrap_or(b"-")).replace('"', "'")

@@ -48,7 +48,10 @@ pub(crate) async fn blame(
     mut rebuild: Rebuild,
 ) -> Answer<Json<Blame>> {
     let (topic, key) = topic_and_key(&uri, asked.base64.as_deref(), asked.key_format)?;
-    let cut = asked.when.resolve(&topic, &mut rebuild).await?;
+    let cut = asked
+        .when
+        .resolve_for_key(&topic, &key, &mut rebuild)
+        .await?;
     let node = rebuild.node.clone();
     let work = move |brokers: &mut dyn ottla_state::Brokers| {
         let mut cluster = node.connect(CLIENT_ID, TIMEOUT)?;

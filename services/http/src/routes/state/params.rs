@@ -4,8 +4,8 @@ use axum::http::Uri;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use ottla_client::cut;
-use ottla_state::At;
 use ottla_state::topic::{RecordPosition, ResolvedCut};
+use ottla_state::{At, Brokers};
 use percent_encoding::percent_decode_str;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -14,7 +14,7 @@ use super::select::Select;
 use crate::decode::{Decode, Format, formats};
 use crate::input::check_topic;
 use crate::problem::{Answer, Problem};
-use crate::rebuilds::Rebuild;
+use crate::rebuilds::{Rebuild, Step};
 
 // Unknown parameters are rejected. If a misspelled one were ignored, the client would get the
 // latest state instead of an earlier one.
@@ -137,6 +137,22 @@ impl When {
         rebuild
             .resolve_cut(topic, self.parse()?, self.is_partial())
             .await
+    }
+
+    /// Like [`When::resolve`], for a cut that need be exact only for this key.
+    pub(super) async fn resolve_for_key(
+        &self,
+        topic: &str,
+        key: &[u8],
+        rebuild: &mut Rebuild,
+    ) -> Answer<ResolvedCut> {
+        if self.is_partial() {
+            return self.resolve(topic, rebuild).await;
+        }
+        let (topic, key, at) = (topic.to_owned(), key.to_vec(), self.parse()?);
+        let resolve =
+            move |brokers: &mut dyn Brokers| ResolvedCut::for_key(brokers, &topic, &at, &[&key]);
+        rebuild.step(Step::Key, resolve).await
     }
 
     fn parse(&self) -> Answer<At> {

@@ -73,13 +73,14 @@ pub(crate) struct Reverted {
     warnings: Vec<String>,
 }
 
+pub(super) fn key_bytes(json: &RawValue) -> Result<Vec<u8>, String> {
+    from_json::bytes(Some(json))?.ok_or_else(|| "a key must not be null".to_owned())
+}
+
 fn keys_of(wanted: &Wanted) -> Answer<Keys> {
-    let parse = |json: &RawValue| {
-        from_json::bytes(Some(json))?.ok_or_else(|| "a key must not be null".to_owned())
-    };
     let named = wanted.keys.as_ref();
     let named: Option<Result<_, String>> =
-        named.map(|all| all.iter().map(|it| parse(it)).collect());
+        named.map(|all| all.iter().map(|it| key_bytes(it)).collect());
     let prefix = wanted.prefix.clone().unwrap_or_default().into_bytes();
     Ok(Keys::new(
         prefix,
@@ -94,7 +95,7 @@ pub(super) fn check_rights(node: &UserSession, topic: &str) -> Answer<()> {
     node.must_be_allowed(Operation::Write, ResourceType::TransactionalId, &id)
 }
 
-pub(super) fn begin(node: &UserSession, topic: &str) -> Answer<Transaction> {
+fn begin(node: &UserSession, topic: &str) -> Answer<Transaction> {
     let cluster = node.connect(CLIENT_ID, TIMEOUT)?;
     Ok(Transaction::begin(cluster, topic, Compression::None)?)
 }

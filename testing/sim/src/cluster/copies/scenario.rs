@@ -47,6 +47,8 @@ pub(super) struct Overthrow {
 pub(super) struct Scenario {
     pub(super) topics: Vec<Topic>,
     pub(super) has_transactions: bool,
+    /// Whether the brokers check ACLs. A client that speaks for no user has all rights.
+    pub(super) has_acls: bool,
     /// Whether the brokers back the topics up. Their archive also has the tier.
     pub(super) is_archived: bool,
     /// The value of `ottla.archive.keep.ms`.
@@ -147,6 +149,7 @@ impl Scenario {
             follows_trim: seed % 16 == 13,
         };
         let mut scenario = Scenario {
+            has_acls: false,
             topics,
             has_transactions: kind < 4 || rng.random_bool(0.5),
             is_archived,

@@ -77,7 +77,7 @@ fn config(scenario: &Scenario, side: Side, node: i32, seed: u64, odd: Option<Odd
     let keep_ms = scenario.keep_ms.unwrap_or(-1).to_string();
     let store_timeout_ms = STORE_TIMEOUT_MS.to_string();
     let warning_bytes = WARNING_BYTES.to_string();
-    let settings = [
+    let mut settings = vec![
         ("advertised.listeners", advertised.as_str()),
         ("default.replication.factor", "3"),
         ("log.cleaner.backoff.ms", "1000"),
@@ -100,6 +100,11 @@ fn config(scenario: &Scenario, side: Side, node: i32, seed: u64, odd: Option<Odd
         ("remote.log.manager.task.interval.ms", "300"),
         ("remote.log.storage.system.enable", "true"),
     ];
+    if scenario.has_acls {
+        let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+        settings.push(("authorizer.class.name", authorizer));
+        settings.push(("super.users", "User:ANONYMOUS"));
+    }
     crate::cluster::config(node, BROKERS, journal_bytes(seed), &settings)
 }
 

@@ -1,6 +1,7 @@
 //! An undo of a faulty job, among good writers, transactions and deletions. The writers go on
 //! during the undo, and leaders are killed. It uses the real client on simulated threads.
 
+pub mod live;
 mod model;
 mod writers;
 
@@ -10,9 +11,10 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use ottla_admin::corrections::Transaction;
-use ottla_admin::corrections::undo::{Action, Choice, Line, Period, Report, Side as Winner, Undo};
-use ottla_client::cluster::Cluster;
+use ottla_admin::corrections::undo::{
+    Action, Choice, Line, Mode, Period, Report, Rules, Side as Winner, Undo,
+};
+use ottla_client::cluster::{ClientOptions, Cluster};
 use ottla_client::error::{Error, Outcome, Reason};
 use ottla_client::state::Remote;
 use ottla_client::topics;
@@ -41,10 +43,17 @@ const LITTLE_MEMORY_BYTES: usize = 8_000;
 
 /// Runs the simulation for one seed to completion.
 pub fn run(seed: u64) -> Result<Counts, Failure> {
-    let mut run = Run::new(Scenario::default(), None, StdRng::seed_from_u64(seed));
+    run_script(seed, Scenario::default(), Script::run)
+}
+
+/// The work of the operator's thread.
+type Work = fn(&Script) -> Outcome;
+
+fn run_script(seed: u64, scenario: Scenario, work: Work) -> Result<Counts, Failure> {
+    let mut run = Run::new(scenario, None, StdRng::seed_from_u64(seed));
     run.writers.clear();
     let _entered = run.operator.enter();
-    match simulate(&mut run, seed) {
+    match simulate(&mut run, seed, work) {
         Ok(()) => Ok(run.counts()),
         Err(violation) => {
             let history = std::mem::take(&mut *run.shared.history.lock());
@@ -53,7 +62,7 @@ pub fn run(seed: u64) -> Result<Counts, Failure> {
     }
 }
 
-fn simulate(run: &mut Run, seed: u64) -> Result<(), Violation> {
+fn simulate(run: &mut Run, seed: u64, work: Work) -> Result<(), Violation> {
     run.sites[0].start_machines();
     run.wait("the cluster", WAIT_MAX, Run::are_all_up)?;
     let is_appending = Arc::<AtomicBool>::default();
@@ -63,7 +72,7 @@ fn simulate(run: &mut Run, seed: u64) -> Result<(), Violation> {
         is_appending: Arc::clone(&is_appending),
     };
     let thread = move || {
-        let failure = script.run().err();
+        let failure = work(&script).err();
         script.shared.control.lock().violation = failure.map(|error| Violation::Answer {
             what: error.summary(),
         });
@@ -101,29 +110,45 @@ struct Script {
     is_appending: Arc<AtomicBool>,
 }
 
-fn connect() -> Outcome<Cluster> {
+fn options(client_id: &str) -> ClientOptions {
     let addresses = (1..=BROKERS).map(|node| address(Side::East, node));
-    Cluster::connect(client_options(
-        addresses.collect(),
-        "undo",
-        Duration::from_secs(5),
-    ))
+    client_options(addresses.collect(), client_id, Duration::from_secs(5))
+}
+
+fn connect() -> Outcome<Cluster> {
+    Cluster::connect(options("undo"))
+}
+
+fn create_topic() -> Outcome {
+    let settings = [
+        ("cleanup.policy", "compact"),
+        ("ottla.state.window.ms", "3600000"),
+    ];
+    let settings = settings.map(|(key, value)| (key.to_owned(), value.to_owned()));
+    let topic = topics::new_topic(TOPIC, PARTITIONS, 3, &settings);
+    retried(|| topics::create(&mut connect()?, topic.clone(), false)).map(drop)
 }
 
 fn of_source(source: &str, from: &At, to: &At) -> Outcome<Undo> {
+    let choice = Choice {
+        headers: Vec::from_iter(format!("source={source}").parse()),
+        ..Choice::default()
+    };
+    let resolve = || {
+        let mut cluster = connect()?;
+        let brokers = &mut Remote::new(&mut cluster);
+        Ok(Period::resolve(
+            brokers,
+            &[TOPIC.to_owned()],
+            [from, to],
+            &choice,
+        )?)
+    };
     Ok(Undo {
-        period: retried(|| {
-            Ok(Period::resolve(
-                &mut Remote::new(&mut connect()?),
-                TOPIC,
-                from,
-                to,
-            )?)
-        })?,
-        choice: Choice {
-            headers: Vec::from_iter(format!("source={source}").parse()),
-            ..Choice::default()
-        },
+        periods: retried(resolve)?,
+        choice,
+        rules: Rules::default(),
+        mode: Mode::Whole,
         side: Winner::Later,
         plan: None,
     })
@@ -143,13 +168,7 @@ impl Script {
     }
 
     fn run(&self) -> Outcome {
-        let settings = [
-            ("cleanup.policy", "compact"),
-            ("ottla.state.window.ms", "3600000"),
-        ];
-        let settings = settings.map(|(key, value)| (key.to_owned(), value.to_owned()));
-        let topic = topics::new_topic(TOPIC, PARTITIONS, 3, &settings);
-        retried(|| topics::create(&mut connect()?, topic.clone(), false))?;
+        create_topic()?;
         let mut writer = Writer::new(connect()?, self.seed, self.scatters());
         writer.create_keys()?;
         let from = time_between();
@@ -186,7 +205,7 @@ impl Script {
             ));
         }
         let histories = retried(|| model::histories(&mut connect()?))?;
-        let partial_from = ottla_client::cut::name(&partial.period.from);
+        let partial_from = ottla_client::cut::name(&partial.periods[0].from);
         model::check(&histories, &conflicts, &partial_from, &self.shared)
             .map_err(Error::invalid_input)
     }
@@ -202,7 +221,7 @@ impl Script {
             usize::MAX
         };
         let brokers = &mut Remote::new(&mut for_states).within(memory_bytes);
-        let mut transaction = Transaction::begin(connect()?, TOPIC, Compression::None)?;
+        let mut appender = undo.begin(connect()?, Compression::None)?;
         let mut conflicts = BTreeSet::new();
         let list = |line: Line<'_>| -> Outcome {
             if line.change.action == Action::Conflict {
@@ -213,7 +232,8 @@ impl Script {
             Ok(())
         };
         let codec = &mut Decoder::default();
-        let prepared = undo.prepare(brokers, &mut cluster, codec, Some(&mut transaction), list);
+        let prepared = undo.prepare(brokers, &mut cluster, codec, Some(&mut appender), list);
+        let transaction = appender.into_transaction().expect("the undo is not live");
         let outcome = prepared.and_then(|prepared| Ok((prepared, transaction.commit()?)));
         self.is_appending.store(false, Relaxed);
         let (prepared, committed) = outcome.inspect_err(|error| {

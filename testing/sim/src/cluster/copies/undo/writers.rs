@@ -42,7 +42,7 @@ pub(super) struct Writer {
     last_id: u64,
 }
 
-fn send(producer: &mut Producer, records: &[Record]) -> Outcome {
+pub(super) fn send(producer: &mut Producer, records: &[Record]) -> Outcome {
     for result in producer.send(TOPIC, records)? {
         if let DeliveryResult::Refused(error) | DeliveryResult::Unknown(error) = result {
             return Err(Error::clone(&error));
