@@ -96,7 +96,7 @@ fn a_plan_survives_a_good_write_and_covers_several_topics() {
     sh.tells(4, &format!("{undo} $(<plan) --live -y"), "E1761");
     sh.prints(
         &format!("{undo} --key a --key k $(<plan) --live -y -o csv"),
-        "topic,action,key,field,now,earlier\r\nt,undo,a,.limit,0,5\r\nu,undo,k,,0,1",
+        "topic,action,key,field,now,earlier\nt,undo,a,.limit,0,5\nu,undo,k,,0,1",
     );
     sh.prints("ottla state get t a --raw", r#"{"limit":5,"spent":1}"#);
     sh.tells(0, &format!("{undo} -y"), "2 keys corrected");

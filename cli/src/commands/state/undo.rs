@@ -275,7 +275,7 @@ fn check_complete(args: &UndoArgs, report: &Report) -> Outcome {
     } else if report.impossible > 0 {
         (
             format!(
-                "{} cannot be encoded",
+                "{} cannot be written",
                 counted(report.impossible, "corrected value")
             ),
             "write those keys with `ottla produce`",

@@ -26,6 +26,8 @@ const ROUND_BYTES_MAX: usize = 4 << 20;
 /// The remaining keys are given up if none was corrected in this time, and in this many rounds.
 const PATIENCE: Duration = Duration::from_secs(5);
 const PATIENT_ROUNDS: u32 = 20;
+/// This time is enough even if the rounds are slow.
+const PATIENCE_MAX: Duration = Duration::from_secs(60);
 /// How long the undo waits for a partition that cannot be read or written.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(20);
@@ -158,9 +160,13 @@ impl Live {
                 Err(error) => return Err(error),
             }
             idle_rounds += 1;
+            let patience = match idle_rounds >= PATIENT_ROUNDS {
+                true => PATIENCE,
+                false => PATIENCE_MAX,
+            };
             if keys.done > done {
                 (progress_at, idle_rounds) = (brokers.now(), 0);
-            } else if idle_rounds >= PATIENT_ROUNDS && brokers.now() >= progress_at + PATIENCE {
+            } else if brokers.now() >= progress_at + patience {
                 keys.leave_all();
             }
         }
@@ -187,7 +193,8 @@ impl Live {
         let outcome = catch_up(brokers, tail, keys).and_then(|()| {
             let mut records = Vec::new();
             let mut owners = Vec::new();
-            for &(at, _) in batches.iter().flatten() {
+            let sent = batches.iter().flat_map(|batch| quietest(batch, keys));
+            for at in Vec::from_iter(sent) {
                 records.extend(keys.ready(at).into_iter().flat_map(|plan| plan.records()));
                 owners.resize(records.len(), at);
             }
@@ -240,11 +247,24 @@ impl Live {
     }
 }
 
+/// Returns the keys that were not written since they were taken, or else all. One that was written
+/// is likely to be written again, and the leader would then refuse the whole batch.
+fn quietest(batch: &Batch, keys: &LiveKeys<'_>) -> Vec<usize> {
+    let is_quiet = |&&(at, records): &&(usize, u32)| keys.records_of(at) == records;
+    let has_quiet = batch.iter().any(|it| is_quiet(&it));
+    let sent = batch.iter().filter(|it| !has_quiet || is_quiet(it));
+    sent.map(|(at, _)| *at).collect()
+}
+
 fn catch_up(brokers: &mut dyn Brokers, tail: &mut Tail, keys: &mut LiveKeys<'_>) -> Outcome {
+    let mut last_count = u64::MAX;
     for _ in 0..CATCH_UPS_MAX {
-        if tail.catch_up(brokers, keys)? <= FRESH_RECORDS_MAX {
+        keys.begin_read();
+        let count = tail.catch_up(brokers, keys)?;
+        if count <= FRESH_RECORDS_MAX || count >= last_count {
             break;
         }
+        last_count = count;
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! The keys of one pass of a live undo, each on its way from the plan to its correction.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_client::error::Outcome;
 use ottla_client::value_codec::ValueCodec;
@@ -17,6 +17,11 @@ use super::tail::Follower;
 use crate::json::{differences, is_same};
 use crate::version::Version;
 
+/// The undo must read faster than others write. When one read of the tail has merged this many
+/// records, it gives up each key that has the second number of them.
+const READ_MERGES_MAX: u32 = 50_000;
+const KEY_MERGES_MAX: u32 = 1_000;
+
 struct Key {
     bytes: Vec<u8>,
     slot: Box<Slot>,
@@ -25,8 +30,8 @@ struct Key {
     is_done: bool,
     /// The conflicts that the user has agreed to overwrite, if only those may be.
     agreed: Option<Vec<FieldChange>>,
-    /// The value of the last write after the correction.
-    newest: Option<Value>,
+    /// The last write after the correction.
+    newest: Option<Box<Entry>>,
 }
 
 pub(super) struct LiveKeys<'a> {
@@ -35,6 +40,9 @@ pub(super) struct LiveKeys<'a> {
     /// They are sorted, and the other methods take their indexes.
     keys: Vec<Key>,
     undecided: BTreeSet<usize>,
+    /// The number of merged records in the present read of the tail, in all and for each key.
+    merges: u32,
+    merges_by_key: BTreeMap<usize, u32>,
     pub(super) done: u64,
     pub(super) corrected: u64,
 }
@@ -64,6 +72,8 @@ impl<'a> LiveKeys<'a> {
             passes,
             codec,
             undecided: BTreeSet::new(),
+            merges: 0,
+            merges_by_key: BTreeMap::new(),
             done: 0,
             corrected: 0,
         }
@@ -141,6 +151,20 @@ impl<'a> LiveKeys<'a> {
         self.finish(at);
     }
 
+    fn count_merge(&mut self, at: usize) {
+        self.merges = self.merges.saturating_add(1);
+        let of_key = self.merges_by_key.entry(at).or_default();
+        *of_key += 1;
+        if self.merges >= READ_MERGES_MAX && *of_key >= KEY_MERGES_MAX {
+            self.leave(at, Action::Busy);
+        }
+    }
+
+    pub(super) fn begin_read(&mut self) {
+        self.merges = 0;
+        self.merges_by_key.clear();
+    }
+
     /// Gives up the keys that are not done.
     pub(super) fn leave_all(&mut self) {
         for at in 0..self.keys.len() {
@@ -155,15 +179,18 @@ impl<'a> LiveKeys<'a> {
     /// Returns the plans of the keys that are done, each with whether another write has followed
     /// its correction.
     pub(super) fn into_plans(self) -> impl Iterator<Item = (KeyPlan, bool)> + use<'a> {
-        let rules = &self.passes.undo.rules;
+        let LiveKeys { passes, codec, .. } = self;
+        let rules = &passes.undo.rules;
         let done = self.keys.into_iter().filter(|key| key.is_done);
         done.filter_map(move |key| {
             let mut plan = *key.plan?;
             plan.has_undecided = false;
-            if let Some(newest) = &key.newest {
-                mark_returned(&mut plan, newest, |field| rules.covers(field));
+            let is_written_again = key.newest.is_some();
+            // The key is corrected, so a later value that cannot be decoded fails nothing.
+            if let Some(Ok(newest)) = key.newest.map(|entry| passes.version(*entry, codec)) {
+                mark_returned(&mut plan, &newest.json, |field| rules.covers(field));
             }
-            Some((plan, key.newest.is_some()))
+            Some((plan, is_written_again))
         })
     }
 
@@ -234,16 +261,21 @@ impl Follower for LiveKeys<'_> {
             partition,
             record: record.to_owned(),
         };
+        if key.is_done {
+            let key = &mut self.keys[at];
+            key.slot.last_read = Some(position);
+            key.newest = Some(entry.into());
+            return Ok(());
+        }
         let mut version = self.passes.version(entry, self.codec)?;
         let key = &mut self.keys[at];
         key.slot.copied_headers.remove_from(&mut version);
         key.slot.last_read = Some(position);
         key.slot.records = key.slot.records.saturating_add(1);
-        if key.is_done {
-            key.newest = Some(version.json);
-        } else if Undone::of(&version).is_none() {
+        if Undone::of(&version).is_none() {
             key.plan = None;
             self.passes.replay(&mut key.slot, version);
+            self.count_merge(at);
         } else if self.is_own(at, &version) {
             self.stored(at, position);
         } else {

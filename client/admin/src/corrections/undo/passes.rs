@@ -218,7 +218,8 @@ impl<'a> Passes<'a> {
         let offsets = pass.records.clone();
         let visit = |partition, record: &RecordRef<'_>| {
             let slot = pass.get(record.key());
-            let Some(slot) = slot.filter(|it| !is_repeated || it.needs_buffer) else {
+            let is_wanted = |it: &&mut Slot| !it.is_too_large && (!is_repeated || it.needs_buffer);
+            let Some(slot) = slot.filter(is_wanted) else {
                 return Ok(());
             };
             let entry = Entry {
@@ -237,8 +238,14 @@ impl<'a> Passes<'a> {
                 slot.buffered_bytes += version.size_bytes();
                 slot.buffered.push(version.position(), version);
             }
-            let after = slot.size_bytes();
-            if after - slot.replay.size_bytes() > memory_bytes {
+            let is_too_large = slot.size_bytes() - slot.replay.size_bytes() > memory_bytes;
+            if is_too_large && self.undo.is_live() {
+                // One busy key must not keep a live undo from the others.
+                *slot = Slot {
+                    is_too_large,
+                    ..Slot::default()
+                };
+            } else if is_too_large {
                 let key = quoted(record.key().unwrap_or_default());
                 let what = format!("the records of key {key} do not fit in memory");
                 return Err(
@@ -246,6 +253,7 @@ impl<'a> Passes<'a> {
                         .hint("leave the key out with a condition such as key!=NAME"),
                 );
             }
+            let after = slot.size_bytes();
             pass.size_bytes = pass.size_bytes - before + after;
             pass.shrink_to(memory_bytes);
             Ok(())

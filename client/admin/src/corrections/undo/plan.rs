@@ -26,6 +26,11 @@ pub(super) struct KeyPlan {
 }
 
 impl KeyPlan {
+    pub(super) fn shown_key(&self) -> &[u8] {
+        let decoded = self.decoded_key.as_ref();
+        decoded.map_or(&self.key, String::as_bytes)
+    }
+
     pub(super) fn record(&self) -> Option<&Record> {
         self.correction.record.as_ref()?.as_ref().ok()
     }
@@ -74,6 +79,16 @@ impl Passes<'_> {
             left: None,
             fits: Vec::new(),
         };
+        if slot.is_too_large {
+            plan.correction.record = Some(Err("its records do not fit in memory".to_owned()));
+            plan.correction.changes.push(FieldChange {
+                action: Action::Impossible,
+                field: String::new(),
+                now: None,
+                earlier: None,
+            });
+            return plan;
+        }
         let Some(last) = slot.replay.last.as_ref().filter(|_| slot.is_current) else {
             return plan;
         };

@@ -44,7 +44,7 @@ pub enum Action {
     Conflict,
     /// The field was changed again, and gets its earlier value all the same.
     Overwrite,
-    /// The value with the earlier field cannot be encoded, so the key is left alone.
+    /// The corrected value cannot be built or appended, so the key is left alone.
     Impossible,
     /// A record that the key needs may be gone, or has an unknown writer. The key is left alone.
     Unknown,

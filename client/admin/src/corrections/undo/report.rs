@@ -39,10 +39,7 @@ impl Serialize for Line<'_> {
 }
 
 pub(super) fn lines<'a>(topic: &'a str, plan: &'a KeyPlan) -> impl Iterator<Item = Line<'a>> {
-    let key = plan
-        .decoded_key
-        .as_ref()
-        .map_or(&plan.key[..], String::as_bytes);
+    let key = plan.shown_key();
     let changes = plan.correction.changes.iter();
     changes.map(move |change| Line { topic, key, change })
 }
@@ -121,14 +118,14 @@ impl Tally {
         if changes.iter().any(|it| it.action == Action::Returned)
             && report.concurrent.len() < CONCURRENT_MAX
         {
-            report.concurrent.push(plan.key.clone());
+            report.concurrent.push(plan.shown_key().to_vec());
         }
         match plan.left {
             None => {}
             Some(Action::Unknown) => {
                 report.unknown += 1;
                 if self.unknown_keys.len() < NAMED_MAX {
-                    self.unknown_keys.push(quoted(&plan.key));
+                    self.unknown_keys.push(quoted(plan.shown_key()));
                 }
             }
             Some(_) => report.remaining += 1,
@@ -142,7 +139,7 @@ impl Tally {
             Some(Err(why)) => {
                 report.impossible += 1;
                 if report.impossible <= NAMED_MAX as u64 {
-                    let key = quoted(&plan.key);
+                    let key = quoted(plan.shown_key());
                     report
                         .warnings
                         .push(format!("key {key} is left as it is: {why}"));

@@ -51,6 +51,8 @@ pub(super) struct Slot {
     /// The records of such a key. They are replayed when all are read.
     pub(super) buffered: AppendOrder<Version>,
     pub(super) buffered_bytes: usize,
+    /// The records do not fit in memory, so the slot has none.
+    pub(super) is_too_large: bool,
     pub(super) copied_headers: CopiedHeaders,
 }
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::feature_level;
-use crate::decode::{Decode, decoder};
+use crate::decode::{Decode, Format, decoder, formats};
 use crate::input::{Path, Query};
 use crate::problem::Answer;
 use crate::rebuilds::{Rebuild, Step};
@@ -20,6 +20,8 @@ pub(crate) struct Period {
     from: String,
     /// The cut at which it ends. The default is `latest`.
     to: Option<String>,
+    /// The format in which values are stored.
+    value_format: Option<Format>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -45,7 +47,8 @@ pub(crate) async fn writers(
     let to = period.to.filter(|to| !to.is_empty());
     let to = cut::parse(to.as_deref().unwrap_or("latest"))?;
     let level = feature_level(&rebuild.node)?;
-    let mut codec = decoder(&rebuild.node, Some(Decode::Json));
+    let mut codec =
+        decoder(&rebuild.node, Some(Decode::Json)).with_formats(formats(None, period.value_format));
     let work = rebuild.step(Step::Pass, move |brokers| {
         Ok(ottla_admin::writers::writers(
             brokers,

@@ -38,10 +38,16 @@ const ON_CALL: &str = "on-call";
 /// Runs the simulation for one seed to completion.
 pub fn run(seed: u64) -> Result<Counts, Failure> {
     let scenario = Scenario {
-        has_acls: true,
+        has_acls: has_acls(seed),
         ..Scenario::default()
     };
     super::run_script(seed, scenario, repair)
+}
+
+/// The other seeds have transactions. With ACLs, a broker would resolve those by a query to itself,
+/// for which the simulator has no second thread.
+fn has_acls(seed: u64) -> bool {
+    seed % 8 < 5
 }
 
 /// The user's name is also the client id.
@@ -53,24 +59,19 @@ fn connect_as(user: &str) -> Outcome<Cluster> {
 }
 
 fn grant_rights() -> Outcome {
-    let acl = |user: &str, operation, resource_type, name: &str| Acl {
-        resource_type,
+    let acl = |user: &str, operation| Acl {
+        resource_type: ResourceType::Topic,
         pattern_type: PatternType::Literal,
-        name: name.into(),
+        name: TOPIC.into(),
         principal: Principal::user(user),
         host: "*".into(),
         operation,
         permission: Permission::Allow,
     };
-    let mut all = vec![acl(
-        SHOP,
-        Operation::Write,
-        ResourceType::TransactionalId,
-        SHOP,
-    )];
+    let mut all = Vec::new();
     for user in [SHOP, JOB, ON_CALL] {
         let operations = [Operation::Read, Operation::Write];
-        all.extend(operations.map(|it| acl(user, it, ResourceType::Topic, TOPIC)));
+        all.extend(operations.map(|it| acl(user, it)));
     }
     retried(|| acls::create(&mut connect()?, &all))?;
     // All brokers learn the ACLs in this time.
@@ -111,8 +112,11 @@ fn of_job(seed: u64, from: &At, to: &At) -> Outcome<Undo> {
 fn repair(script: &Script) -> Outcome {
     let seed = script.seed;
     create_topic()?;
-    grant_rights()?;
+    if has_acls(seed) {
+        grant_rights()?;
+    }
     let mut calm = Shop::new(SHOP, seed, BUSY_KEYS..KEYS)?;
+    calm.has_transactions = !has_acls(seed);
     let mut busy = Shop::new(SHOP, seed + 1_000, 0..BUSY_KEYS)?;
     let mut job = Shop::new(JOB, seed + 2_000, 0..KEYS)?;
     calm.write(KEYS)?;
@@ -127,7 +131,8 @@ fn repair(script: &Script) -> Outcome {
     // A killed broker forgets the writers of its last second.
     sleep(Duration::from_secs(2));
     undo.mode = Mode::Whole;
-    if !apply(script, &undo, None).is_err_and(|error| error.kind == ErrorKind::AccessDenied) {
+    let is_denied = |error: Error| error.kind == ErrorKind::AccessDenied;
+    if has_acls(seed) && !apply(script, &undo, false, None).is_err_and(is_denied) {
         return Err(Error::invalid_input("a transaction has needed no right"));
     }
     undo.mode = Mode::Live;
@@ -141,18 +146,18 @@ fn repair(script: &Script) -> Outcome {
         let calm = scope.spawn(|| calm.write_with_pauses(&is_over, sees_correction));
         let busy = scope.spawn(|| busy.write_without_pause(&is_over, caches));
         sees_correction.store(seed % 5 == 0, Relaxed);
-        if seed % 3 != 1 && apply(script, &undo, Some(1 + seed % 7)).is_err() {
+        if seed % 3 != 1 && apply(script, &undo, true, Some(1 + seed % 7)).is_err() {
             script.shared.count("interrupted undos", 1);
         }
-        let left = retried(|| apply(script, &undo, None));
+        let left = retried(|| apply(script, &undo, true, None));
         is_over.store(true, Relaxed);
         calm.join().and(busy.join()).and(left)
     })?
     .1;
     script.is_appending.store(false, Relaxed);
     ledger::check(&left, &script.shared)?;
-    let (_, left) = retried(|| apply(script, &undo, None))?;
-    let (again, _) = retried(|| apply(script, &undo, None))?;
+    let (_, left) = retried(|| apply(script, &undo, false, None))?;
+    let (again, _) = retried(|| apply(script, &undo, false, None))?;
     if !left.is_empty() || again.keys > 0 {
         let what = format!("a quiet topic needs more runs: {left:?}, and then {again:?}");
         return Err(Error::invalid_input(what));
@@ -173,11 +178,12 @@ fn plan(undo: &Undo) -> Outcome<Report> {
 fn apply(
     script: &Script,
     undo: &Undo,
+    is_busy: bool,
     mut stops_after: Option<u64>,
 ) -> Outcome<(Report, BTreeSet<Vec<u8>>)> {
     let [mut cluster, mut for_states] = [connect_as(ON_CALL)?, connect_as(ON_CALL)?];
     let memory_bytes = match script.seed % 4 {
-        1 | 2 => 4 * LITTLE_MEMORY_BYTES,
+        1 | 2 if is_busy => 4 * LITTLE_MEMORY_BYTES,
         _ => usize::MAX,
     };
     let goes_on = |_, _| {

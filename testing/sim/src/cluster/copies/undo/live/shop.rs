@@ -62,6 +62,7 @@ impl Account {
 
 /// The only writer of its keys, apart from the job and the undo.
 pub(super) struct Shop {
+    pub(super) has_transactions: bool,
     user: &'static str,
     producer: Producer,
     rng: StdRng,
@@ -75,6 +76,7 @@ impl Shop {
         producer.config.delivery_timeout = Duration::from_secs(120);
         retried(|| producer.wait_for_leaders(TOPIC))?;
         Ok(Shop {
+            has_transactions: false,
             user,
             producer,
             rng: StdRng::seed_from_u64(seed),
@@ -103,7 +105,7 @@ impl Shop {
         Ok(())
     }
 
-    /// Some of these writes are in transactions, which stay open for a while and may be aborted.
+    /// Some of these writes may be in transactions, which stay open for a while and may be aborted.
     pub(super) fn write_with_pauses(
         &mut self,
         is_over: &AtomicBool,
@@ -112,7 +114,7 @@ impl Shop {
         while !is_over.load(Relaxed) {
             sees_correction.fetch_or(retried(|| self.read())?, Relaxed);
             let records = self.changes(4);
-            if self.rng.random_bool(0.7) {
+            if !self.has_transactions || self.rng.random_bool(0.6) {
                 send(&mut self.producer, &records)?;
                 continue;
             }
