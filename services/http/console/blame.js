@@ -1,34 +1,36 @@
-// Shows, for each field of a key, the record that last changed it.
+// Shows, for each field of a key, the record that last changed it, and leads on to an undo.
 
-import { ask, path } from "./api.js";
-import { attempt, dialogue, fill, h, table } from "./dom.js";
+import { reload } from "./address.js";
+import { ask, path, query } from "./api.js";
+import { formats } from "./data_formats.js";
+import { actions, attempt, dialogue, fill, h, table } from "./dom.js";
 import { count, time } from "./format.js";
-import { brief } from "./values.js";
+import { UNKNOWN_WRITER_NOTE, hasWriter, headersCell, writerCell } from "./origin.js";
+import { action } from "./rights.js";
+import { cutAt } from "./times.js";
+import { undo } from "./undo.js";
+import { undoablePath } from "./undo_rules.js";
+import { brief, fieldName } from "./values.js";
 
 /**
- * @typedef {import("./values.js").Bytes} Bytes
- * @typedef {{key: Bytes, value: Bytes}[]} Headers
- * @typedef {{field: string, value: Bytes, partition: number, offset: number, since: number | null,
- *   producer_id: number | null, transactional_id: string | null, headers: Headers,
- *   exact: boolean}} Blamed
+ * @typedef {import("./origin.js").Writer & {field: string, value: import("./values.js").Bytes,
+ *   partition: number, offset: number, since: number | null, producer_id: number | null,
+ *   transactional_id: string | null, headers: import("./origin.js").Headers, exact: boolean}} Blamed
  */
 
-/** @param {Bytes} part */
-const text = (part) => (part instanceof Object ? "(binary)" : part);
+const HEADER_BUTTONS_MAX = 3;
+const PERIOD_NOTE =
+  "The period begins just before the blamed write. If the fault began earlier, move From back.";
 
-/** @param {{headers: Headers}} one */
-export const headersCell = ({ headers }) =>
-  headers.length > 0 &&
-  brief(headers.map(({ key, value }) => [key, value].map(text).join("=")).join(" "), "");
-
-/** @type {import("./dom.js").Column<Blamed>[]} */
-const COLUMNS = [
-  ["Field", (one) => one.field || "whole value", "field"],
+/** @type {(topic: string) => import("./dom.js").Column<Blamed>[]} */
+const columns = (topic) => [
+  ["Field", (one) => fieldName(one.field)],
   ["Value", (one) => brief(one.value, "deleted"), "field"],
   [
     "Since",
     (one) => (one.since === null ? "–" : time(one.since) + (one.exact ? "" : " or earlier")),
   ],
+  ["Writer", (one) => writerCell(one, topic)],
   [
     "Producer",
     (one) => `${one.producer_id ?? "–"}${one.transactional_id ? ` (${one.transactional_id})` : ""}`,
@@ -37,18 +39,60 @@ const COLUMNS = [
   ["Record", (one) => `${one.partition}:${one.offset}`, "number"],
 ];
 
+/**
+ * Returns the headers that can be written as `NAME=VALUE` in one line.
+ * @param {Blamed} one
+ */
+const plainHeaders = ({ headers }) =>
+  headers.flatMap(({ key, value }) =>
+    typeof key === "string" && typeof value === "string" && !key.includes("=")
+      ? [`${key}=${value}`].filter((text) => /^[^\s=](.*\S)?$/.test(text))
+      : [],
+  );
+
+/**
+ * Offers the other ways to choose a write whose writer is unknown.
+ * @type {(topic: string, one: Blamed) => import("./dom.js").Child}
+ */
+function undoButtons(topic, one) {
+  if (hasWriter(one) || one.since === null) return false;
+  const field = undoablePath(one.field);
+  const request = { from: cutAt(one.since - 1), to: "latest", fields: field ? [field] : undefined };
+  /** @type {(text: string, choice: Partial<import("./undo.js").Request>) => HTMLElement} */
+  const offer = (text, choice) =>
+    action(text, ["WRITE", "topic"], () =>
+      undo(topic, { ...request, ...choice }, { note: PERIOD_NOTE, showResult: reload }),
+    );
+  return actions(
+    one.producer_id !== null && offer("producer id", { producer_ids: [one.producer_id] }),
+    ...plainHeaders(one)
+      .slice(0, HEADER_BUTTONS_MAX)
+      .map((header) => offer(`header ${header.split("=")[0]}`, { headers: [header] })),
+    offer("time", { to: cutAt(one.since) }),
+  );
+}
+
 /** @type {(topic: string, base64: string) => void} */
 export function blame(topic, base64) {
-  const list = h("div", {}, h("p", "faint", "Reading the log…"));
+  const list = h("div", "wide", h("p", "faint", "Reading the log…"));
   const { box, closed } = dialogue("The last change of each field", [list]);
   attempt(box, async () => {
-    const url = path`state/${topic}/keys/${base64}/blame?base64=true`;
-    const answer = await ask("GET", url, undefined, closed).finally(() => fill(list));
+    const url =
+      path`state/${topic}/keys/${base64}/blame` + query({ base64: "true", ...formats(topic) });
+    /** @type {{fields: Blamed[], more_fields: number}} */
+    const { fields, more_fields } = await ask("GET", url, undefined, closed).finally(() =>
+      fill(list),
+    );
+    const shown = columns(topic);
+    const hasUnknown = !fields.every(hasWriter);
+    if (hasUnknown) shown.push(["Undo by", (one) => undoButtons(topic, one)]);
     fill(
       list,
-      table(answer.fields, COLUMNS),
-      answer.more_fields > 0 &&
-        h("p", "faint", `${count(answer.more_fields)} more are not listed.`),
+      table(fields, shown),
+      more_fields > 0 && h("p", "faint", `${count(more_fields)} more are not listed.`),
+      fields.some(hasWriter) &&
+        h("p", "faint", "Follow a writer to see all that it has changed, and to undo that."),
+      hasUnknown && h("p", "faint", UNKNOWN_WRITER_NOTE),
     );
   });
 }

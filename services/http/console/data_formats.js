@@ -13,14 +13,20 @@ export const formatOf = (topic, part) =>
   FORMATS.find((name) => name === localStorage.getItem(storageKey(topic, part)));
 
 /**
+ * Returns the parameters that name the chosen formats.
+ * @type {(topic: string) => Record<string, string>}
+ */
+export function formats(topic) {
+  const [key, value] = [formatOf(topic, "Key"), formatOf(topic, "Value")];
+  return { ...(key && { key_format: key }), ...(value && { value_format: value }) };
+}
+
+/**
  * Returns the parameters that decode a topic's records. The default is text, because numbers may
  * exceed JavaScript's precision.
  * @type {(topic: string, decode?: "text" | "json") => Record<string, string>}
  */
-export function decoding(topic, decode = "text") {
-  const [key, value] = [formatOf(topic, "Key"), formatOf(topic, "Value")];
-  return { decode, ...(key && { key_format: key }), ...(value && { value_format: value }) };
-}
+export const decoding = (topic, decode = "text") => ({ decode, ...formats(topic) });
 
 /** @type {(topic: string, part: "Key" | "Value") => HTMLElement} */
 export function formatChoice(topic, part) {

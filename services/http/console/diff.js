@@ -61,7 +61,10 @@ export function diffTab(left, topic) {
     ];
     const [revertChosen, revertAll] = revertButtons(topic, cut, asked.prefix, chosen);
     const period = { from: cut, to: headers.get("ottla-at") ?? "", prefix: asked.prefix };
-    const undoWrites = action("Undo writes", ["WRITE", "topic"], () => undo(topic, period));
+    const undoWrites = action("Undo writes", ["WRITE", "topic"], () => {
+      const keys = chosen.keys();
+      undo(topic, { ...period, keys: keys.length > 0 ? keys : undefined }, { waits: true });
+    });
     // Reverting all keys would also undo what was written after To, which the table does not list.
     const buttons = [undoWrites, chosen.chooseAll(rows), revertChosen, to === "" && revertAll];
     list.replaceChildren(

@@ -333,7 +333,7 @@ export function previewed(name, look, show, [verb, act], fields = [], waits = fa
 
   if (waits) discard();
   else refresh();
-  return dialog;
+  return { ...dialog, refresh, discard };
 }
 
 /**

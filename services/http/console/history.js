@@ -1,9 +1,9 @@
-// The records of one key, newest first, each with what it changed and when it was appended.
+// The records of one key, newest first, each with what it changed, when and by whom.
 
 import { parameter, reload } from "./address.js";
 import { ask, lines, path, query } from "./api.js";
+import { blame } from "./blame.js";
 import { decoding, formatOf } from "./data_formats.js";
-import { blame, headersCell } from "./blame.js";
 import {
   actions,
   attempt,
@@ -17,6 +17,7 @@ import {
   table,
 } from "./dom.js";
 import { count, counted, time } from "./format.js";
+import { headersCell, writerCell } from "./origin.js";
 import { hasSchema } from "./produce.js";
 import { historyLink, inspect } from "./record.js";
 import { revert } from "./revert.js";
@@ -111,6 +112,7 @@ export function historyTab(left, topic) {
               one.value === null ? h("span", "bad", "deleted") : change(before, one.value, one),
             "text",
           ],
+          ["Writer", ({ one }) => writerCell(one, topic)],
           ["Headers", ({ one }) => headersCell(one), "field"],
           [
             "Record",

@@ -151,7 +151,7 @@ export function topicPage(left, topic, tab) {
   const needing = (operation, load) => () =>
     ifAllowed([operation, "topic"], () => later(left, load(), (page) => page(left, topic)));
   const shown = tab ?? (may(["READ", "topic"]) ? "messages" : "partitions");
-  const hasRecords = ["messages", "state", "diff", "history"].includes(shown);
+  const hasRecords = ["messages", "state", "diff", "history", "writers"].includes(shown);
   const head = title(
     topic,
     hasRecords && formatChoice(topic, "Key"),
@@ -174,6 +174,11 @@ export function topicPage(left, topic, tab) {
         "history",
         "Key history",
         needing("READ", async () => (await import("./history.js")).historyTab),
+      ],
+      [
+        "writers",
+        "Writers",
+        needing("READ", async () => (await import("./writers.js")).writersTab),
       ],
       [
         "consumers",

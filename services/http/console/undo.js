@@ -1,104 +1,167 @@
 // Undoes the chosen writes of a period, after the server's plan for that.
 
-import { ask, dryRun, path } from "./api.js";
-import { choice, dialogue, field, h, p, planned, sentences, table } from "./dom.js";
-import { count, counted } from "./format.js";
+import { reload } from "./address.js";
+import { ask, dryRun, path, query } from "./api.js";
+import { formats } from "./data_formats.js";
+import { button, choice, dialogue, field, h, p, planned } from "./dom.js";
+import { counted } from "./format.js";
+import { parseCut, zoned } from "./times.js";
+import { hasAction, isComplete, shownPlan, shownResult } from "./undo_report.js";
+import { ruleFields } from "./undo_rules.js";
 import { brief } from "./values.js";
 
 /**
- * @typedef {import("./values.js").Bytes} Bytes
- * @typedef {{action: string, key: Bytes, field: string, now: Bytes, earlier: Bytes}} Line
- * @typedef {{plan: string, writes: number, keys: number, conflicts: number, changes: Line[],
- *   more_changes: number, concurrent: Bytes[], warnings: string[]}} Undone
+ * @typedef {import("./undo_report.js").Report} Report
+ * @typedef {import("./undo_rules.js").Rules & {from: string, to: string, prefix?: string,
+ *   keys?: import("./values.js").Bytes[], users?: string[], client_ids?: string[],
+ *   headers?: string[], producer_ids?: number[], where?: string[], fields?: string[],
+ *   conflicts?: string, live?: boolean}} Request the body of the HTTP request
+ * @typedef {{note?: string, waits?: boolean, showResult?: () => unknown}} Options With `waits`, the
+ *   first plan is made only when the user asks for it. `showResult` replaces the page afterwards.
  */
 
-/** @type {import("./dom.js").Column<Line>[]} */
-const COLUMNS = [
-  ["Action", (one) => h("span", one.action === "undo" ? "" : "bad", one.action)],
-  ["Key", (one) => brief(one.key, ""), "field"],
-  ["Field", (one) => one.field || "whole value", "field"],
-  ["Now", (one) => brief(one.now, "absent"), "field"],
-  ["Earlier", (one) => brief(one.earlier, "absent"), "field"],
+/** @param {string} cut */
+const cutInput = (cut) =>
+  h("input", { required: true, value: cut.endsWith("Z") ? zoned(Date.parse(cut)) : cut });
+
+/** @type {(list: (string | number)[] | undefined, placeholder?: string) => HTMLInputElement} */
+const listInput = (list, placeholder = "") =>
+  h("input", { value: String(list?.[0] ?? ""), placeholder });
+
+/** @param {HTMLInputElement} input */
+const listOf = (input) => (input.value.trim() ? [input.value.trim()] : undefined);
+
+/**
+ * Says which conditions of a request have no input. Names and keys may have any characters, which an
+ * input would change.
+ * @param {Request} request
+ */
+const fixedConditions = ({ client_ids, users, keys, prefix }) => [
+  client_ids &&
+    users &&
+    p("Only the writes of the client ", brief(client_ids[0], ""), " as ", brief(users[0], ""), "."),
+  keys && p(`Only the ${counted(keys.length, "ticked key")}.`),
+  prefix && p("Only the keys that begin with ", brief(prefix, ""), "."),
 ];
 
-/** @type {(topic: string, period: {from: string, to: string, prefix: string}) => void} */
-export function undo(topic, period) {
+/**
+ * Opens the dialog of an undo, whose inputs begin with the values of `initial`.
+ * @type {(topic: string, initial: Request, options?: Options) => void}
+ */
+export function undo(topic, initial, options = {}) {
   const url = path`state/${topic}/undo`;
-  const header = h("input", { placeholder: "name=value" });
-  const producer = h("input", { inputMode: "numeric", pattern: "[0-9]{1,15}" });
-  const where = h("input", { placeholder: "field=value" });
-  const only = h("input");
+  const [from, to] = [cutInput(initial.from), cutInput(initial.to)];
+  const header = listInput(initial.headers, "name=value");
+  const producer = Object.assign(listInput(initial.producer_ids), {
+    inputMode: "numeric",
+    pattern: "[0-9]{1,15}",
+  });
+  const [where, only] = [listInput(initial.where, "field=value"), listInput(initial.fields)];
   const side = choice([
     ["later", "Keep the later value"],
     ["earlier", "Put the earlier value back"],
   ]);
-  /** @param {HTMLInputElement} input */
-  const listOf = (input) => (input.value.trim() ? [input.value.trim()] : undefined);
-  const wanted = () => ({
-    ...period,
-    headers: listOf(header),
-    producer_ids: listOf(producer)?.map(Number),
-    where: listOf(where),
-    fields: listOf(only),
-    conflicts: side.value,
-  });
-  /** @param {Undone} one */
-  const conflicts = (one) =>
-    one.conflicts > 0 &&
-    h(
-      "p",
-      "warning",
-      `Changed again since, and ${side.value === "later" ? "left alone" : "overwritten"}: ${counted(one.conflicts, "field")}.`,
-    );
-  /** @param {Undone} plan */
-  const preview = (plan) => ({
-    isEmpty: plan.keys === 0,
-    content: [
-      p(`${counted(plan.writes, "write")} chosen. ${counted(plan.keys, "key")} will be corrected.`),
-      conflicts(plan),
-      ...sentences(plan.warnings),
-      table(plan.changes, COLUMNS, "Nothing to undo."),
-      plan.more_changes > 0 && h("p", "faint", `${count(plan.more_changes)} more are not listed.`),
-    ],
-  });
-  /** @param {Undone} plan */
-  const act = async (plan) => {
-    /** @type {Undone} */
-    const done = await ask("POST", url, { ...wanted(), plan: plan.plan }).catch((problem) => {
-      // This discards the plan, so that the next press makes a new one.
-      header.dispatchEvent(new Event("input", { bubbles: true }));
-      throw problem;
+  side.value = initial.conflicts ?? "later";
+  const mode = choice([
+    ["live", "Live, beside other writers"],
+    ["transaction", "As one transaction"],
+  ]);
+  mode.value = initial.live === false ? "transaction" : "live";
+  const rules = ruleFields(initial, () => dialog.refresh());
+
+  /** @param {AbortSignal} over */
+  async function look(over) {
+    const cuts = await Promise.all([from, to].map((input) => parseCut(input.value, over)));
+    /** @type {Request} */
+    const request = {
+      ...initial,
+      ...formats(topic),
+      ...rules.values(),
+      from: cuts[0].cut,
+      to: cuts[1].cut,
+      headers: listOf(header),
+      producer_ids: listOf(producer)?.map(Number),
+      where: listOf(where),
+      fields: listOf(only),
+      conflicts: side.value,
+      live: mode.value === "live",
+    };
+    /** @type {Report} */
+    const plan = await dryRun("POST", url, request, over);
+    // An age or `latest` would name another cut when the plan is applied.
+    return { plan, request: { ...request, from: plan.from, to: plan.to } };
+  }
+
+  /** @param {{plan: Report, request: Request}} planned */
+  function preview({ plan, request }) {
+    plan.always_changed.forEach(rules.offer);
+    const asTransaction = () => {
+      mode.value = "transaction";
+      dialog.refresh();
+    };
+    const offer =
+      hasAction(plan, "scattered") && p(button("Plan as one transaction", asTransaction));
+    const content = shownPlan(plan, request.conflicts === "earlier", offer);
+    return { isEmpty: plan.keys === 0, content };
+  }
+
+  /** @param {{plan: Report, request: Request}} planned */
+  async function act({ plan, request }) {
+    // A transaction may leave keys out only if the user has seen that in the plan.
+    const partial = !request.live && (plan.unknown > 0 || plan.lacks_writes);
+    const done = await ask("POST", url, { ...request, partial, plan: plan.plan }).catch((error) => {
+      dialog.discard();
+      throw error;
     });
-    dialogue("Undone", [
-      p(`${counted(done.keys, "key")} corrected.`),
-      conflicts(done),
-      ...done.concurrent.map((key) =>
-        h(
-          "p",
-          "warning",
-          brief(key, ""),
-          " was written during the commit, and may have its faulty value again.",
-        ),
+    result(topic, request, done, options);
+  }
+
+  const inputs = h(
+    "div",
+    "wide",
+    p("This undoes the writes between From and To that meet all these conditions."),
+    ...fixedConditions(initial),
+    options.note && h("p", "warning", options.note),
+    h(
+      "div",
+      "bar inputs",
+      ...[field("From", from), field("To", to)].map((one) =>
+        Object.assign(one, { className: "cut" }),
       ),
-      ...sentences(done.warnings.filter((one) => !plan.warnings.includes(one))),
-    ]);
-  };
-  planned(
-    `Undo writes in ${topic}`,
-    (over) => dryRun("POST", url, wanted(), over),
-    preview,
-    ["Undo", act],
-    [
-      p("This undoes the writes between From and To that meet all these conditions."),
-      h(
-        "div",
-        "bar",
-        field("Header", header),
-        field("Producer id", producer),
-        field("Where", where),
-        field("Only the field", only),
-        field("If changed again since", side),
-      ),
-    ],
+      field("Only the field", only),
+      field("Header", header),
+      field("Producer id", producer),
+      field("Where", where),
+      field("If changed again since", side),
+      field("Apply", mode),
+    ),
+    rules.element,
   );
+  const dialog = planned(`Undo writes in ${topic}`, look, preview, ["Undo", act], [inputs]);
+  if (!options.waits) dialog.refresh();
+}
+
+/**
+ * Goes to the keys that still differ from the start of the period.
+ * @type {(topic: string, request: Request) => void}
+ */
+function showChanges(topic, { from, prefix = "" }) {
+  history.pushState(null, "", path`#/topics/${topic}/diff` + query({ from, prefix }));
+  reload();
+}
+
+/** @type {(topic: string, request: Request, done: Report, options: Options) => void} */
+function result(topic, request, done, { showResult }) {
+  const isScattered = hasAction(done, "scattered");
+  const again = () => undo(topic, { ...request, live: !isScattered }, { showResult });
+  const offer =
+    done.remaining > 0 &&
+    p(button(isScattered ? "Plan the rest as one transaction" : "Plan the rest", again));
+  const { closed } = dialogue(isComplete(done) ? "Undone" : "The undo is incomplete", [
+    ...shownResult(done, request.conflicts === "earlier", offer),
+    !showResult &&
+      h("p", "faint", "After Close, Changes lists what still differs from the period's start."),
+  ]);
+  // The page behind the dialog still shows the faults.
+  closed.onabort = showResult ?? (() => showChanges(topic, request));
 }

@@ -13,7 +13,7 @@ import { fieldsOf, plain } from "./json.js";
  *   more_fields?: number}} Fields
  * @typedef {Keyed & Fields & {partition: number, offset: number, timestamp: number, value: Bytes,
  *   headers: {key: Bytes, value: Bytes}[], value_schema_id?: SchemaId, since?: number,
- *   value_message?: string}} Message
+ *   value_message?: string, user?: string | null, client_id?: string | null}} Message
  */
 
 export const PREFIX_NOTE = "A prefix is compared with the stored bytes, not with a decoded key.";
@@ -46,6 +46,9 @@ export function brief(bytes, none) {
     );
   return h("code", {}, h("em", "faint", "base64 "), short(bytes.base64));
 }
+
+/** @param {string} path the path of a field, which is empty for the whole value */
+export const fieldName = (path) => (path ? short(path) : "whole value");
 
 /** @param {Bytes} bytes */
 export function whole(bytes) {

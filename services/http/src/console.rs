@@ -34,9 +34,10 @@ const FILES: &[(&str, &str, &str)] = files! {
         "copies.js" "data_formats.js"
         "dead_letters.js" "diff.js" "docs.js" "dom.js" "download.js" "format.js"
         "groups.js" "history.js" "json.js" "login.js" "main.js" "messages.js" "moves.js"
-        "overview.js" "produce.js" "record.js" "revert.js" "rights.js" "scan.js" "schema_changes.js"
-        "schemas.js" "security.js" "state.js" "tables.js" "timeline.js" "times.js"
-        "topic_changes.js" "topics.js" "transactions.js" "undo.js" "values.js" "write.js";
+        "origin.js" "overview.js" "produce.js" "record.js" "revert.js" "rights.js" "scan.js"
+        "schema_changes.js" "schemas.js" "security.js" "state.js" "tables.js" "timeline.js"
+        "times.js" "topic_changes.js" "topics.js" "transactions.js" "undo.js" "undo_report.js"
+        "undo_rules.js" "values.js" "write.js" "writers.js";
 };
 
 fn served(kind: &'static str, text: &'static str) -> Response {
