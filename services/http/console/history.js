@@ -37,7 +37,7 @@ export function historyTab(left, topic) {
     type: "search",
     value: typeof key === "string" && !/[\0-\x1f]/.test(key) ? key : "",
   });
-  const initial = typed.value;
+  let initial = typed.value;
   const open = () => {
     const wanted = path`#/topics/${topic}/history` + query({ key: `t${typed.value}` });
     if (id && typed.value === initial) reload();
@@ -65,6 +65,8 @@ export function historyTab(left, topic) {
       if (found?.key_bytes && keyId(found) !== id)
         return location.replace(historyLink(topic, found));
     }
+    const decoded = rows[0]?.key_bytes && rows[0].key;
+    if (typeof decoded === "string" && typed.value === initial) typed.value = initial = decoded;
     const steps = rows.map((one, at) => ({
       one,
       before: rows[at - 1]?.value ?? null,

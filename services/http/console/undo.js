@@ -5,7 +5,7 @@ import { ask, dryRun, path, query } from "./api.js";
 import { formats } from "./data_formats.js";
 import { button, choice, dialogue, field, h, p, planned } from "./dom.js";
 import { counted } from "./format.js";
-import { parseCut, zoned } from "./times.js";
+import { cutAt, parseCut, zoned } from "./times.js";
 import { hasAction, isComplete, shownPlan, shownResult } from "./undo_report.js";
 import { ruleFields } from "./undo_rules.js";
 import { brief } from "./values.js";
@@ -109,11 +109,14 @@ export function undo(topic, initial, options = {}) {
   async function act({ plan, request }) {
     // A transaction may leave keys out only if the user has seen that in the plan.
     const partial = !request.live && (plan.unknown > 0 || plan.lacks_writes);
+    /** @type {import("./timeline.js").Activity} */
+    const { newest_ms } = await ask("GET", path`state/${topic}/activity?intervals=1`);
     const done = await ask("POST", url, { ...request, partial, plan: plan.plan }).catch((error) => {
       dialog.discard();
       throw error;
     });
-    result(topic, request, done, options);
+    const showResult = options.showResult ?? (() => showChanges(topic, cutAt(newest_ms)));
+    result(topic, request, done, showResult);
   }
 
   const inputs = h(
@@ -142,26 +145,25 @@ export function undo(topic, initial, options = {}) {
 }
 
 /**
- * Goes to the keys that still differ from the start of the period.
- * @type {(topic: string, request: Request) => void}
+ * Goes to the changes since a cut. Unlike a link, it also reloads a page that has this URL.
+ * @type {(topic: string, from: string) => void}
  */
-function showChanges(topic, { from, prefix = "" }) {
-  history.pushState(null, "", path`#/topics/${topic}/diff` + query({ from, prefix }));
+function showChanges(topic, from) {
+  history.pushState(null, "", path`#/topics/${topic}/diff` + query({ from }));
   reload();
 }
 
-/** @type {(topic: string, request: Request, done: Report, options: Options) => void} */
-function result(topic, request, done, { showResult }) {
+/** @type {(topic: string, request: Request, done: Report, showResult: () => unknown) => void} */
+function result(topic, request, done, showResult) {
   const isScattered = hasAction(done, "scattered");
   const again = () => undo(topic, { ...request, live: !isScattered }, { showResult });
   const offer =
     done.remaining > 0 &&
     p(button(isScattered ? "Plan the rest as one transaction" : "Plan the rest", again));
-  const { closed } = dialogue(isComplete(done) ? "Undone" : "The undo is incomplete", [
-    ...shownResult(done, request.conflicts === "earlier", offer),
-    !showResult &&
-      h("p", "faint", "After Close, Changes lists what still differs from the period's start."),
-  ]);
+  const { closed } = dialogue(
+    isComplete(done) ? "Undone" : "The undo is incomplete",
+    shownResult(done, request.conflicts === "earlier", offer),
+  );
   // The page behind the dialog still shows the faults.
-  closed.onabort = showResult ?? (() => showChanges(topic, request));
+  closed.onabort = showResult;
 }

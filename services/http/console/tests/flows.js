@@ -431,7 +431,12 @@ test("every page fits a phone", async () => {
   const tabs = ["consumers", "charts", "table", "partitions", "config"].map(
     (tab) => `topics/orders/${tab}`,
   );
-  const past = ["topics/accounts/state", link, "topics/accounts/history?key=tann"];
+  const past = [
+    "topics/accounts/state",
+    link,
+    "topics/accounts/writers",
+    "topics/accounts/history?key=tann",
+  ];
   const others =
     "topics topics/orders groups groups/billing tables schemas schemas/orders-value/2?with=1 transactions brokers clients security security/acls security/quotas copies login";
   for (const [at, hash] of ["", ...tabs, ...past, ...others.split(" ")].entries()) {
