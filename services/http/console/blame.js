@@ -30,7 +30,7 @@ const columns = (topic) => [
     "Since",
     (one) => (one.since === null ? "–" : time(one.since) + (one.exact ? "" : " or earlier")),
   ],
-  ["Writer", (one) => writerCell(one, topic)],
+  ["Writer", (one) => h("div", {}, writerCell(one, topic), undoButtons(topic, one)), "text"],
   [
     "Producer",
     (one) => `${one.producer_id ?? "–"}${one.transactional_id ? ` (${one.transactional_id})` : ""}`,
@@ -64,11 +64,11 @@ function undoButtons(topic, one) {
       undo(topic, { ...request, ...choice }, { note: PERIOD_NOTE, showResult: reload }),
     );
   return actions(
-    one.producer_id !== null && offer("producer id", { producer_ids: [one.producer_id] }),
+    one.producer_id !== null && offer("Undo by producer id", { producer_ids: [one.producer_id] }),
     ...plainHeaders(one)
       .slice(0, HEADER_BUTTONS_MAX)
-      .map((header) => offer(`header ${header.split("=")[0]}`, { headers: [header] })),
-    offer("time", { to: cutAt(one.since) }),
+      .map((header) => offer(`Undo by header ${header.split("=")[0]}`, { headers: [header] })),
+    offer("Undo by time", { to: cutAt(one.since) }),
   );
 }
 
@@ -83,12 +83,10 @@ export function blame(topic, base64) {
     const { fields, more_fields } = await ask("GET", url, undefined, closed).finally(() =>
       fill(list),
     );
-    const shown = columns(topic);
     const hasUnknown = !fields.every(hasWriter);
-    if (hasUnknown) shown.push(["Undo by", (one) => undoButtons(topic, one)]);
     fill(
       list,
-      table(fields, shown),
+      table(fields, columns(topic)),
       more_fields > 0 && h("p", "faint", `${count(more_fields)} more are not listed.`),
       fields.some(hasWriter) &&
         h("p", "faint", "Follow a writer to see all that it has changed, and to undo that."),

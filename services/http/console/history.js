@@ -114,7 +114,7 @@ export function historyTab(left, topic) {
               one.value === null ? h("span", "bad", "deleted") : change(before, one.value, one),
             "text",
           ],
-          ["Writer", ({ one }) => writerCell(one, topic)],
+          ["Writer", ({ one }) => writerCell(one, topic), "text"],
           ["Headers", ({ one }) => headersCell(one), "field"],
           [
             "Record",

@@ -1,6 +1,7 @@
 // One record in full, with copying it and sending it again.
 
 import { Problem, path, query } from "./api.js";
+import { FORMATS } from "./data_formats.js";
 import { dialogue, h, p, previewed } from "./dom.js";
 import { copyButton, recordJson } from "./download.js";
 import { time } from "./format.js";
@@ -31,7 +32,9 @@ export function inspect(topic, one, written) {
     ({ key, value }) =>
       /^[^=\n\r]+$/.test(String(key)) && value !== null && !/[\n\r]/.test(String(value)),
   );
-  const hasGuid = [one.key_schema_id, one.value_schema_id].some((id) => typeof id === "string");
+  const hasGuid = [one.key_schema_id, one.value_schema_id].some(
+    (id) => typeof id === "string" && !FORMATS.includes(id),
+  );
   const { form } = dialogue(`Partition ${partition}, offset ${offset}`, [
     h("p", "faint", time(one.timestamp)),
     h(

@@ -190,9 +190,10 @@ export function timeline(left, topic, names, changed) {
       remember(all);
       return all;
     },
-    hasBegin: () => cuts[0].text.value !== "",
-    /** Sets the first cut to the start of one of the timeline's intervals. */
-    beginAtInterval: (/** @type {number} */ index) => place(cuts[0], index / INTERVALS),
+    /** Sets the first cut to the start of the timeline, unless it has a value. */
+    beginAtStart() {
+      if (!cuts[0].text.value) place(cuts[0], 0);
+    },
     /** Sets the first cut to a time before the latest writes, unless it has a value. */
     beginBeforeLatest() {
       const busy = view?.appended.findLastIndex(Boolean) ?? 0;

@@ -54,7 +54,7 @@ export function undo(topic, initial, options = {}) {
   const header = listInput(initial.headers, "name=value");
   const producer = Object.assign(listInput(initial.producer_ids), {
     inputMode: "numeric",
-    pattern: "[0-9]{1,15}",
+    pattern: "[0-9]{1,16}",
   });
   const [where, only] = [listInput(initial.where, "field=value"), listInput(initial.fields)];
   const side = choice([
@@ -121,7 +121,8 @@ export function undo(topic, initial, options = {}) {
 
   const inputs = h(
     "div",
-    "wide",
+    // In an input, the focus would let a second Enter confirm a plan that nobody has read.
+    { className: "wide", tabIndex: -1, autofocus: !options.waits },
     p("This undoes the writes between From and To that meet all these conditions."),
     ...fixedConditions(initial),
     options.note && h("p", "warning", options.note),

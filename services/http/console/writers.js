@@ -52,7 +52,7 @@ function columns(topic, to) {
     );
   };
   return [
-    ["Writer", (one) => h("div", isFollowed(one) ? "followed" : "", writerCell(one))],
+    ["Writer", (one) => h("div", isFollowed(one) ? "followed" : "", writerCell(one)), "text"],
     ["Writes", (one) => count(one.writes), "number"],
     ["Keys", (one) => count(one.keys), "number"],
     ["Changes", changes],
@@ -76,26 +76,16 @@ export function writersTab(left, topic) {
   const [problem, status, list] = [problemBox(), statusLine(), h("div")];
   const next = oneAtATime(left);
 
-  /** @type {(over: AbortSignal) => Promise<Writers>} */
-  async function find(over) {
-    const request = async () =>
-      ask("GET", path`state/${topic}/writers` + query(await line.values(over)), undefined, over);
-    if (line.hasBegin()) return request();
-    line.beginAtInterval(0);
-    return request().catch((error) => {
-      if (error.status !== 410) throw error;
-      // The window has moved on since the timeline was loaded.
-      line.beginAtInterval(1);
-      return request();
-    });
-  }
-
   async function read() {
     left.throwIfAborted();
     const over = next();
     fill(list);
+    fill(status);
+    line.beginAtStart();
+    const url = path`state/${topic}/writers` + query(await line.values(over));
     fill(status, "Reading the log…");
-    const { to, writers, more_writes } = await find(over).finally(
+    /** @type {Writers} */
+    const { to, writers, more_writes } = await ask("GET", url, undefined, over).finally(
       () => over.aborted || fill(status),
     );
     const rows = writers.toSorted((a, b) => Number(isFollowed(b)) - Number(isFollowed(a)));

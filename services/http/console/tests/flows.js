@@ -328,17 +328,20 @@ test("blame finds a faulty job, and an undo keeps what others have written since
   await open(`topics/accounts/diff?from=${from}`);
   await press("Undo writes");
   await field("Header").fill("source=job");
+  await field("If changed again since").selectOption("earlier");
   await press("Preview");
   await sees("2 keys will be corrected");
   await write({ eve: '{"limit":7,"spent":0}' });
   await press("Undo");
   await sees("other changes than its plan");
+  await field("If changed again since").selectOption("later");
   await press("Preview");
   await sees("left alone: 1 field");
   await write({ dan: '{"limit":0,"spent":9}' });
   await press("Undo");
   await sees("1 key corrected");
   await press("Close");
+  await sees("0 added, 1 changed, 0 removed.");
   assert.deepEqual(
     [await valueOf("dan"), await valueOf("eve")],
     ['{"limit":5,"spent":9}', '{"limit":7,"spent":0}'],

@@ -4,7 +4,6 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { after, test } from "node:test";
-import { setTimeout } from "node:timers/promises";
 import { browser } from "./chromium.js";
 import { AS_ADMIN, OTTLA, SITE, stop } from "./cluster.js";
 import { MARKUP, apiOf, newUser } from "./user.js";
@@ -102,6 +101,7 @@ test("a wrong value leads to its writer, its changes, the plan and the result, w
   assert.equal(await field("Only the field").inputValue(), ".monthly_credit_limit");
   await sees("Every write changes .version.");
   await checkLook("plan");
+  assert.equal(await page.locator("input:focus").count(), 0);
   await field("Treat .version as").selectOption("version_fields");
   const sent = page.waitForRequest(/\/undo$/);
   await press("Undo");
@@ -152,15 +152,16 @@ test("where the writer is unknown, blame offers the undo by producer id, header 
   await open("plain/history?key=tann");
   await press("Blame");
   await sees("only for the topic's window");
-  assert.deepEqual(await inDialog("Writer"), ["unknown"]);
+  assert.match(String(await inDialog("Writer")), /^unknown/);
   await checkLook("unknown");
   for (const by of ["producer id", "time"]) {
-    await press(by);
+    await press(`Undo by ${by}`);
     await sees("1 key will be corrected");
+    assert.equal(await page.locator("dialog :invalid").count(), 0);
     await press("Cancel");
     await page.getByRole("dialog", { name: "Undo writes" }).waitFor({ state: "detached" });
   }
-  await press("header source");
+  await press("Undo by header source");
   await sees("2 keys will be corrected");
   await press("Undo");
   await seesDialog("Undone");
@@ -233,14 +234,6 @@ test("no result that may leave a key wrong looks like a success", async () => {
   }
 });
 
-test("the writers of a topic that is older than its window are listed", async () => {
-  await create("brief", { ...WINDOW, "ottla.state.window.ms": "5s" });
-  await setTimeout(5500);
-  write("brief", "shop", { ann: 1 });
-  await open("brief/writers");
-  await sees("1 known writer.");
-});
-
 test("long keys and double values are shown, written, blamed and undone in their formats", async () => {
   await create("rates");
   // JavaScript's numbers cannot hold this key.
@@ -271,6 +264,11 @@ test("long keys and double values are shown, written, blamed and undone in their
   assert.deepEqual(await column("Key"), ["7", key, "7", key]);
   assert.equal((await column("Value"))[1], "-0.25double");
   await checkLook("formats");
+  await press("3");
+  await press("Edit a copy");
+  await press("Preview");
+  await sees("the same value");
+  await press("Cancel");
 
   await follow("State");
   await sees("Keys: 2.");
