@@ -327,7 +327,10 @@ export function previewed(name, look, show, [verb, act], fields = [], waits = fa
         disabled: isEmpty,
         className: isHarmless ? "" : "danger",
       });
-      if (waits) [submit, preview].forEach((one) => one.scrollIntoView({ block: "nearest" }));
+      // If the plan is too long for the screen, its summary matters more than the button.
+      if (waits)
+        for (const one of [submit, preview.firstElementChild])
+          one?.scrollIntoView({ block: "nearest" });
     });
   }
 

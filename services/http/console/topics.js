@@ -152,8 +152,9 @@ export function topicPage(left, topic, tab) {
     ifAllowed([operation, "topic"], () => later(left, load(), (page) => page(left, topic)));
   const shown = tab ?? (may(["READ", "topic"]) ? "messages" : "partitions");
   const hasRecords = ["messages", "state", "diff", "history", "writers"].includes(shown);
-  const head = title(
-    topic,
+  const tools = h(
+    "div",
+    "contents tools",
     hasRecords && formatChoice(topic, "Key"),
     hasRecords && formatChoice(topic, "Value"),
     action("Add partitions", ["ALTER", "topic"], () => addPartitions(topic)),
@@ -161,7 +162,7 @@ export function topicPage(left, topic, tab) {
     action("Delete topic", ["DELETE", "topic"], () => remove(topic), "bad"),
   );
   return [
-    head,
+    title(topic, tools),
     ...tabbed(path`#/topics/${topic}/`, shown, [
       [
         "messages",

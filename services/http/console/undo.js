@@ -161,10 +161,12 @@ function result(topic, request, done, showResult) {
   const offer =
     done.remaining > 0 &&
     p(button(isScattered ? "Plan the rest as one transaction" : "Plan the rest", again));
-  const { closed } = dialogue(
+  const { form, closed } = dialogue(
     isComplete(done) ? "Undone" : "The undo is incomplete",
     shownResult(done, request.conflicts === "earlier", offer),
   );
+  // The focus on Close has scrolled a long list to its end, past the verdict.
+  form.parentElement?.scrollTo(0, 0);
   // The page behind the dialog still shows the faults.
   closed.onabort = showResult;
 }

@@ -234,6 +234,25 @@ test("no result that may leave a key wrong looks like a success", async () => {
   }
 });
 
+test("the summaries of a long plan and of its result are in view", async () => {
+  await create("many");
+  for (const value of [1, 2]) {
+    const messages = Array.from({ length: 150 }, (_, n) => ({ key: `k${n}`, value }));
+    await api("POST", "/produce/many", { messages });
+  }
+  await open("many/diff?from=0:150");
+  await press("Undo writes");
+  for (const [button, summary] of [
+    ["Preview", "150 keys will be corrected"],
+    ["Undo", "150 keys corrected"],
+  ]) {
+    await press(button);
+    const box = await page.getByText(summary).boundingBox();
+    assert.ok(box && box.y >= 0 && box.y < 700, summary);
+    await sees("50 more are not listed.");
+  }
+});
+
 test("long keys and double values are shown, written, blamed and undone in their formats", async () => {
   await create("rates");
   // JavaScript's numbers cannot hold this key.
