@@ -145,13 +145,14 @@ fn repair(script: &Script) -> Outcome {
     let left = ottla_platform::scope(|scope| {
         let calm = scope.spawn(|| calm.write_with_pauses(&is_over, sees_correction));
         let busy = scope.spawn(|| busy.write_without_pause(&is_over, caches));
-        sees_correction.store(seed % 5 == 0, Relaxed);
+        sees_correction.store(seed.is_multiple_of(5), Relaxed);
         if seed % 3 != 1 && apply(script, &undo, true, Some(1 + seed % 7)).is_err() {
             script.shared.count("interrupted undos", 1);
         }
         let left = retried(|| apply(script, &undo, true, None));
         is_over.store(true, Relaxed);
-        calm.join().and(busy.join()).and(left)
+        let (calm, busy) = (calm.join(), busy.join());
+        calm.and(busy).and(left)
     })?
     .1;
     script.is_appending.store(false, Relaxed);
