@@ -130,8 +130,8 @@ fn undo_over_http(peer: &Peer, topic: &str, keys: u64) -> Result<()> {
     Ok(())
 }
 
-/// Returns the result of `work`, and the rate that the producer has reached. The share of the writes
-/// that go to key `n` falls with `1 / n`.
+/// Returns the result of `work`, and the rate that the producer has reached. The share of the
+/// writes that go to key `n` falls with `1 / n`.
 fn beside_a_producer<T>(
     peer: &Peer,
     topic: &str,

@@ -11,7 +11,7 @@ const WITH_WINDOW: &str = "-p 1 -c cleanup.policy=compact -c ottla.state.window.
 fn a_key_in_another_form_is_refused_with_the_spelling_that_matches() {
     require!(JQ);
     let sh = Shell::new();
-    let window = "NDcxMQAAAYvP5WgA";
+    let uuid = "123e4567-e89b-12d3-a456-426614174000";
     for (topic, stored, flags, hint) in [
         (
             "long",
@@ -33,7 +33,19 @@ fn a_key_in_another_form_is_refused_with_the_spelling_that_matches() {
         ),
         ("json", r#"{"id":4711}"#, "", r#"exactly '{"id":4711}'"#),
         ("struct", "Struct{id=4711}", "", "exactly 'Struct{id=4711}'"),
-        ("window", window, "--key-format bytes", window),
+        (
+            "double",
+            "4711",
+            "--key-format double",
+            "4711.0 with --key-format double",
+        ),
+        (
+            "float",
+            "4711",
+            "--key-format float",
+            "4711.0 with --key-format float",
+        ),
+        ("uuid", uuid, "", uuid),
     ] {
         sh.run(&format!(
             "create {topic} {COMPACTED}; ottla produce {topic} {flags} -k '{stored}' secret"
@@ -58,6 +70,31 @@ fn a_key_in_another_form_is_refused_with_the_spelling_that_matches() {
         "ottla state forget text 4711 --key-format long -y",
         "without a format",
     );
+}
+
+#[test]
+fn all_windows_of_a_key_are_erased() {
+    require!(JQ);
+    let sh = Shell::new();
+    // These are two windows of 4711, and one of 47110.
+    let others = "NDcxMTAAAAGLz+VoAA==";
+    sh.run(&format!(
+        "create t {COMPACTED}; for key in NDcxMQAAAYvP5WgA NDcxMQAAAYvP5WgB {others}; do
+            ottla produce t --key-format bytes -k $key secret
+        done"
+    ));
+    sh.tells(2, "ottla state forget t 4711 --check", "add --windowed");
+    let forget = "ottla state forget t --windowed";
+    sh.run(&format!("{forget} 9999 --check"));
+    sh.tells(
+        2,
+        &format!("{forget} 9999 --key-format long --check"),
+        "E1783",
+    );
+    sh.ends(8, &format!("{forget} 4711 --check"));
+    sh.tells(0, &format!("{forget} 4711 --yes"), "wrote 2 tombstones");
+    sh.run(&format!("await '{forget} 4711 --check'"));
+    sh.prints("dump t --key-format bytes", &format!("{others}=secret"));
 }
 
 #[test]
@@ -146,6 +183,7 @@ fn a_wrong_key_file_or_topic_is_refused_before_anything_is_written() {
         (2, r"1\n2;Anna\n", "t", "\"2;Anna\" in another form"),
         (2, r#"1\n"2"\n"#, "t", "write exactly '2'"),
         (2, r"1\n2 \n", "t", "white space"),
+        (2, r"1\n1.23457E+15\n", "t", "was rounded"),
         (2, r"1\0\n\0", "t", "line 1 has a control character"),
         (2, r"1\n\xfc\n", "t", "neither UTF-8 nor UTF-16"),
         (2, r"\n", "t", "no key"),
@@ -164,9 +202,9 @@ fn no_revert_brings_a_forgotten_key_back() {
     let sh = Shell::new();
     sh.run(&format!(
         "create t {WITH_WINDOW}; create u {WITH_WINDOW}; put t a=1 b=1; put u c=1; now >good
-        ottla state forget t a --yes"
+        ottla state forget t a --yes; put t a="
     ));
-    let notice = "were forgotten stay absent (1 found)";
+    let notice = "do not get their values back (1 found)";
     for topics in ["t", "t u"] {
         let revert = format!("put t b=; ottla state revert {topics} --at $(<good) --yes");
         sh.tells(0, &revert, notice);

@@ -101,7 +101,7 @@ fn a_plan_survives_a_good_write_and_covers_several_topics() {
     sh.prints("ottla state get t a --raw", r#"{"limit":5,"spent":1}"#);
     sh.tells(0, &format!("{undo} -y"), "2 keys corrected");
     let of_nobody = "ottla state undo t --from $(<good) --by-user nobody -y";
-    sh.tells(0, of_nobody, "0 writes chosen");
+    sh.tells(0, of_nobody, "check the names");
     let by_offsets = "ottla state undo u,t --from 0:0,1:0 --by-client job";
     sh.ends(2, by_offsets);
 }
@@ -144,6 +144,61 @@ fn rules_give_fields_a_meaning_and_a_wrong_rule_writes_nothing() {
     sh.tells(0, &undo, "1 key corrected, 0 conflicts");
     sh.prints("dump t", r#"k={"sum":106.5,"v":5,"at":"4:00"}"#);
     sh.tells(0, &undo, "nothing to undo");
+}
+
+#[test]
+fn a_sum_is_never_corrected_twice() {
+    require!(JQ);
+    let sh = Shell::new();
+    let undo = "ottla state undo t --by-client job --sum value --live -y";
+    sh.run(&format!(
+        "create t -p 1 {WINDOW}; put t k=100; seq -f k=%.0f 101 1600 | put t -X client.id=job
+        put t k=1605; {undo} --from 0:1"
+    ));
+    // The correction names only the last 1,000 writes.
+    sh.tells(0, &format!("{undo} --from 0:1"), "nothing to undo");
+    sh.tells(7, &format!("{undo} --from 0:9"), "an earlier undo may have");
+    sh.prints("dump t", "k=105");
+    // Only the last 32 corrections are followed.
+    sh.run(&format!(
+        "for n in $(seq 0 2 68); do put t -X client.id=job k=0; {undo} --from 0:$((1503 + n)); done"
+    ));
+    sh.tells(7, &format!("{undo} --from 0:1503"), "1 key unknown");
+    sh.prints("dump t", "k=105");
+}
+
+#[test]
+fn a_sum_that_may_build_on_an_aborted_correction_is_unknown() {
+    require!(JQ);
+    let sh = Shell::new();
+    let undo = "ottla state undo t,u --from $(<good) --by-client job --sum value";
+    sh.ends(
+        4,
+        &format!(
+            r#"create t {WINDOW}; create u {WINDOW}; put t a=100 b=100; now >good
+            put t -X client.id=job a=70 b=70; put u -X client.id=job k=1
+            open_transaction u; echo k=2 >&7; await '{undo} 2>&1 | grep "an open"'; {undo} -y"#
+        ),
+    );
+    let undo = undo.replace("t,u", "t");
+    sh.tells(3, &format!("put t a=105; {undo} -y"), "a sum in doubt");
+    sh.tells(7, &format!("{undo} --live -y"), "its aborted record");
+    sh.prints("dump t", "a=105 b=100");
+}
+
+#[test]
+fn the_keys_in_an_open_transaction_of_the_job_are_listed() {
+    require!(JQ);
+    let sh = after_a_faulty_job();
+    let [lines, _] = sh.ends(
+        7,
+        &format!(
+            r#"open_transaction t -X client.id=job; printf 'c=1\nd=1\n' >&7
+            await '{UNDO} | grep -w d'; {UNDO} --live -y {LINES} | sort"#
+        ),
+    );
+    let left = "in-transaction c.limit 0 5\nin-transaction d null null";
+    assert_eq!(lines, format!("{left}\nundo a.limit 0 5\nundo b.limit 0 5"));
 }
 
 #[test]

@@ -45,6 +45,7 @@ fn writers_are_listed_with_what_they_changed() {
         "ottla state writers t --from $(<good)",
         ".limit (3), .x (1)",
     );
+    sh.tells(0, "ottla state writers t --from 1d", "setup");
     let reversed = "ottla state writers t --from $(<before) --to $(<good)";
     sh.tells(2, reversed, "ends before it begins");
 }
@@ -79,7 +80,9 @@ fn blame_and_history_name_the_writer_in_every_format() {
     let [_, warnings] = sh.ends(
         0,
         "create copy; ottla produce copy -i sqlite <a.db
-        for form in csv json; do ottla state history t a -o $form | ottla produce copy -i $form; done",
+        for form in csv json; do
+            ottla state history t a -o $form | ottla produce copy -i $form
+        done",
     );
     assert!(!warnings.contains("not imported"), "{warnings}");
     sh.prints("ottla state history copy a -o ndjson | wc -l", "9");

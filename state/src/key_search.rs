@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 pub use encodings::LazyIndex;
 pub use finding::Finding;
-pub use forms::KeyForm;
+pub use forms::{KeyForm, as_float, without_window};
 pub use observations::{Observations, SAMPLE_BYTES_MAX};
 
 /// The level of `ottla.version` from which every broker answers a [`Search`].

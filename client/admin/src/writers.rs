@@ -20,6 +20,8 @@ mod tally;
 pub struct Writers {
     pub from: ResolvedCut,
     pub to: ResolvedCut,
+    /// The requested period begins before the window, so this one begins with the window.
+    pub is_shortened: bool,
     /// Those that have changed the most keys come first.
     pub writers: Vec<Summary>,
     /// The number of writes whose writers are not listed, because there are too many.
@@ -76,7 +78,12 @@ pub fn writers(
     [from, to]: [&At; 2],
     level: i16,
 ) -> Outcome<Writers> {
-    let from = in_logs(brokers, topic, from)?;
+    let (from, is_shortened) = match in_logs(brokers, topic, from) {
+        Err(StateError::OutsideWindow { window, .. }) => {
+            (in_logs(brokers, topic, &At::Offsets(window.from))?, true)
+        }
+        cut => (cut?, false),
+    };
     let to = in_logs(brokers, topic, to)?;
     let records = Records::find(brokers, &from, &to, level)?;
     let mut tallies = Tallies::default();
@@ -101,6 +108,7 @@ pub fn writers(
     Ok(Writers {
         from,
         to,
+        is_shortened,
         writers,
         more_writes: tallies.more_writes,
     })

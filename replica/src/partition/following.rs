@@ -5,6 +5,7 @@
 //! because the roles may change while a response is in transit.
 
 use ottla_config::Durability;
+use ottla_protocol::append_times::Span;
 use ottla_protocol::batch::RecordBatch;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_storage::log::{AppendAt, AppendTimeMetadata, Origin, Removals, WindowBound};
@@ -16,6 +17,8 @@ use crate::deletion::Reason;
 
 /// The maximum number of batches per write.
 const WRITE_BATCHES: usize = 512;
+/// A follower that receives batches of this age is catching up.
+const BACKLOG_AGE_MS: i64 = 2_000;
 
 /// The position from which a follower fetches next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -181,6 +184,11 @@ impl Partition {
             .as_ref()
             .map(|removals| removals.purged_below);
         self.inherit_compaction(compaction, purged_below.unwrap_or(compaction.below))?;
+        // A crash right after catching up must not lose the writers of the whole backlog.
+        let has_old_writers = leader.append_metadata.as_ref().is_some_and(|it| {
+            let is_old = |span: &Span| span.time_ms < times.now_ms - BACKLOG_AGE_MS;
+            !it.writers.is_empty() && it.spans.first().is_some_and(is_old)
+        });
         let (done, is_crowded) = self.with_lock_timeout(|inner, effects| {
             inner.check_follows(epoch)?;
             inner.check_not_paused()?;
@@ -210,7 +218,7 @@ impl Partition {
             self.apply_leader_offsets(inner, &leader, effects)?;
             Ok((done, inner.log()?.timeline().is_crowded()))
         })?;
-        if is_crowded {
+        if is_crowded || has_old_writers {
             self.write_history();
         }
         Ok(done)

@@ -5,6 +5,7 @@ import { ask, dryRun, path, query } from "./api.js";
 import { formats } from "./data_formats.js";
 import { button, choice, dialogue, field, h, p, planned } from "./dom.js";
 import { counted } from "./format.js";
+import { hasWriter } from "./origin.js";
 import { cutAt, parseCut, zoned } from "./times.js";
 import { hasAction, isComplete, shownPlan, shownResult } from "./undo_report.js";
 import { ruleFields } from "./undo_rules.js";
@@ -32,17 +33,41 @@ const listInput = (list, placeholder = "") =>
 const listOf = (input) => (input.value.trim() ? [input.value.trim()] : undefined);
 
 /**
- * Says which conditions of a request have no input. Names and keys may have any characters, which an
- * input would change.
+ * Says which conditions of a request have no input. Keys may have any characters, which an input
+ * would change.
  * @param {Request} request
  */
-const fixedConditions = ({ client_ids, users, keys, prefix }) => [
-  client_ids &&
-    users &&
-    p("Only the writes of the client ", brief(client_ids[0], ""), " as ", brief(users[0], ""), "."),
+const fixedConditions = ({ keys, prefix }) => [
   keys && p(`Only the ${counted(keys.length, "ticked key")}.`),
   prefix && p("Only the keys that begin with ", brief(prefix, ""), "."),
 ];
+
+/**
+ * Returns the choice of the writer, which offers those of the period once they are loaded.
+ * @type {(topic: string, initial: Request) => {element: HTMLSelectElement, values: () => object}}
+ */
+function writerChoice(topic, { users, client_ids, from, to }) {
+  /** @type {(user: string, client: string) => [string, string]} */
+  const option = (user, client) => [JSON.stringify([user, client]), `${client} (${user})`];
+  const named = users && client_ids ? [option(users[0], client_ids[0])] : [];
+  const element = choice([["", "Any writer"], ...named]);
+  element.value = named[0]?.[0] ?? "";
+  /** @param {import("./writers.js").Writers} answer */
+  const offer = ({ writers }) => {
+    const known = writers
+      .filter(hasWriter)
+      .map((one) => option(one.user ?? "", one.client_id ?? ""));
+    element.append(...known.map(([value, text]) => h("option", { value }, text)));
+  };
+  // A topic without a window knows no writers, and the other conditions still work.
+  if (named.length === 0)
+    ask("GET", path`state/${topic}/writers` + query({ from, to })).then(offer, () => {});
+  const values = () => {
+    const [user, client] = element.value ? JSON.parse(element.value) : [];
+    return { users: user === undefined ? undefined : [user], client_ids: user && [client] };
+  };
+  return { element, values };
+}
 
 /**
  * Opens the dialog of an undo, whose inputs begin with the values of `initial`.
@@ -51,6 +76,7 @@ const fixedConditions = ({ client_ids, users, keys, prefix }) => [
 export function undo(topic, initial, options = {}) {
   const url = path`state/${topic}/undo`;
   const [from, to] = [cutInput(initial.from), cutInput(initial.to)];
+  const writer = writerChoice(topic, initial);
   const header = listInput(initial.headers, "name=value");
   const producer = Object.assign(listInput(initial.producer_ids), {
     inputMode: "numeric",
@@ -77,6 +103,7 @@ export function undo(topic, initial, options = {}) {
       ...initial,
       ...formats(topic),
       ...rules.values(),
+      ...writer.values(),
       from: cuts[0].cut,
       to: cuts[1].cut,
       headers: listOf(header),
@@ -132,6 +159,7 @@ export function undo(topic, initial, options = {}) {
       ...[field("From", from), field("To", to)].map((one) =>
         Object.assign(one, { className: "cut" }),
       ),
+      field("Writer", writer.element),
       field("Only the field", only),
       field("Header", header),
       field("Producer id", producer),

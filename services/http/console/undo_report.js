@@ -19,7 +19,7 @@ const ACTIONS = {
   conflict: "the field was changed again, and keeps that value",
   overwrite: "the field was changed again, and gets its earlier value all the same",
   impossible: "the corrected value cannot be encoded or stored",
-  unknown: "a record that the key needs is gone, or has an unknown writer",
+  unknown: "a record that the key needs is gone or has an unknown writer, or a sum is in doubt",
   busy: "another write came before each attempt to correct the key",
   "in-transaction": "the key has a record in an open transaction",
   scattered: "the key is in several partitions, so only a transaction can correct it",

@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use ottla_protocol::schema_id::SchemaId;
 use serde_json::Value;
 
-use super::forms::{ids_of_stored, ids_of_typed};
+use super::forms::{ids_of_stored, ids_of_typed, without_window};
 use super::protobuf::{normalized, split_indexes};
 use super::{KeyForm, KeyNumber, Search};
 
@@ -110,12 +112,21 @@ impl Search {
 
     /// Returns the keys whose id a stored key that does not count has in another form.
     pub(super) fn spelled_as(&self, key: &[u8], header: Option<&[u8]>) -> Vec<KeyNumber> {
-        if self.schema_ids.is_none() || self.form_of(key, header) == KeyForm::Schema {
+        if self.schema_ids.is_none() {
             return Vec::new();
         }
-        let ids = ids_of_stored(key);
-        let numbers = ids.iter().flat_map(|id| self.keys_with_id(id));
-        numbers.copied().collect()
+        let mut numbers = Vec::from_iter(self.with_window(key));
+        if self.form_of(key, header) != KeyForm::Schema {
+            let ids = ids_of_stored(key);
+            numbers.extend(ids.iter().flat_map(|id| self.keys_with_id(id)));
+        }
+        numbers
+    }
+
+    /// Returns the keys of which a stored key is a window in Kafka Streams.
+    pub(super) fn with_window(&self, key: &[u8]) -> impl Iterator<Item = KeyNumber> {
+        let encodings = without_window(key).flat_map(|inner| self.encodings(inner));
+        encodings.map(|index| self.key_number(*index))
     }
 
     /// Returns why a key that does not count may still be one that the user means.
@@ -148,8 +159,12 @@ impl Search {
             return None;
         };
         let shown = key[..key.len().min(SHOWN_BYTES_MAX)].escape_ascii();
+        let bytes = match key.len() {
+            ..=SHOWN_BYTES_MAX => format!(" {}", BASE64.encode(key)),
+            _ => String::new(),
+        };
         Some(format!(
-            "the key {shown} is the same in {format}: forget it too, with --base64"
+            "the key {shown} is the same in {format}: forget it too, with --base64{bytes}"
         ))
     }
 

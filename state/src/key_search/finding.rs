@@ -112,6 +112,9 @@ impl Finding {
             }
             return;
         }
+        for number in search.with_window(key) {
+            seen.add_window(number, key);
+        }
         let numbers = search.spelled_as(key, header);
         if !numbers.is_empty() && !search.is_same_in_json(key) {
             for number in numbers {

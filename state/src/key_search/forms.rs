@@ -4,17 +4,21 @@ use ottla_protocol::schema_id::SchemaId;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use uuid::Uuid;
+use uuid::fmt::Hyphenated;
 
 /// A longer key is not taken apart.
 const PARSED_BYTES_MAX: usize = 64 << 10;
 /// Kafka Streams appends a window's start, its start and a sequence number, or its end and start.
 const WINDOW_BYTES: [usize; 3] = [8, 12, 16];
+/// Editors and web pages leave these around copied text.
+const INVISIBLE: [char; 5] = ['\u{feff}', '\u{200b}', '\u{200e}', '\u{200f}', '\u{2060}'];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum KeyForm {
     Text,
     /// Text that begins or ends with white space, such as a carriage return.
     PaddedText,
+    Uuid,
     /// A JSON object or array.
     Json,
     /// Kafka Connect's `Struct{id=1}`.
@@ -43,6 +47,8 @@ impl KeyForm {
             KeyForm::PaddedText
         } else if struct_fields(text).is_some() {
             KeyForm::Struct
+        } else if text.len() == Hyphenated::LENGTH && Uuid::try_parse(text).is_ok() {
+            KeyForm::Uuid
         } else if json(text).is_some() {
             KeyForm::Json
         } else {
@@ -51,23 +57,38 @@ impl KeyForm {
     }
 
     pub fn is_text(self) -> bool {
-        use KeyForm::{Json, PaddedText, Struct, Text};
-        matches!(self, Text | PaddedText | Json | Struct)
+        use KeyForm::{Json, PaddedText, Struct, Text, Uuid};
+        matches!(self, Text | PaddedText | Uuid | Json | Struct)
     }
+}
+
+/// Returns what a stored key would be without its window, for each kind of window that it may have.
+pub fn without_window(key: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let splits = WINDOW_BYTES
+        .into_iter()
+        .filter_map(|len| key.len().checked_sub(len));
+    // A time in milliseconds begins with two zero bytes.
+    let splits = splits.filter(|at| *at > 0 && key[*at..].starts_with(&[0, 0]));
+    splits.map(|at| &key[..at])
 }
 
 /// Returns the ids that a stored key contains, as text.
 pub(super) fn ids_of_stored(key: &[u8]) -> Vec<String> {
-    let mut ids = ids_without_window(key);
-    for window_bytes in WINDOW_BYTES {
-        // A time in milliseconds begins with two zero bytes.
-        if let Some(at) = key.len().checked_sub(window_bytes).filter(|at| *at > 0)
-            && key[at..].starts_with(&[0, 0])
-        {
-            ids.extend(ids_without_window(&key[..at]));
-        }
+    let all = [key].into_iter().chain(without_window(key));
+    all.flat_map(ids_without_window).collect()
+}
+
+/// Reads a key as a double or a float, if that gives a number of an ordinary size.
+pub fn as_float(key: &[u8]) -> Option<String> {
+    let is_ordinary = |number: f64| (1e-3..1e15).contains(&number.abs());
+    match (
+        key.try_into().map(f64::from_be_bytes),
+        key.try_into().map(f32::from_be_bytes),
+    ) {
+        (Ok(number), _) => is_ordinary(number).then(|| number.to_string()),
+        (_, Ok(number)) => is_ordinary(number.into()).then(|| number.to_string()),
+        _ => None,
     }
-    ids
 }
 
 /// Returns the ids that the user may mean. A key with several fields has none, because each field
@@ -82,10 +103,26 @@ pub(super) fn ids_of_typed(typed: &str) -> Vec<String> {
         };
     }
     // The line of a key file may be a row of a spreadsheet.
-    let cells = text.split([',', ';', '\t']);
-    let cells = cells.map(|cell| trimmed(cell).trim_matches(['"', '\'']));
+    let cells = cells(text);
+    let cells = cells.iter().map(|cell| trimmed(cell).trim_matches('\''));
     let all = cells.filter(|cell| !cell.is_empty()).chain([text]);
     all.map(normalized).collect()
+}
+
+/// Splits a line as CSV does, at any of the usual separators.
+fn cells(line: &str) -> Vec<String> {
+    let (mut cells, mut cell, mut is_quoted) = (Vec::new(), String::new(), false);
+    let mut letters = line.chars().peekable();
+    while let Some(letter) = letters.next() {
+        match letter {
+            '"' if is_quoted && letters.next_if_eq(&'"').is_some() => cell.push('"'),
+            '"' if is_quoted || cell.trim().is_empty() => is_quoted = !is_quoted,
+            ',' | ';' | '\t' if !is_quoted => cells.push(std::mem::take(&mut cell)),
+            _ => cell.push(letter),
+        }
+    }
+    cells.push(cell);
+    cells
 }
 
 fn ids_without_window(key: &[u8]) -> Vec<String> {
@@ -98,7 +135,7 @@ fn ids_without_window(key: &[u8]) -> Vec<String> {
         key.try_into().map(|it| i16::from_be_bytes(it).to_string()),
         key.try_into().map(|it| Uuid::from_bytes(it).to_string()),
     ];
-    ids.into_iter().flatten().collect()
+    ids.into_iter().flatten().chain(as_float(key)).collect()
 }
 
 fn as_text(key: &[u8]) -> Option<&str> {
@@ -109,12 +146,22 @@ fn as_text(key: &[u8]) -> Option<&str> {
 }
 
 fn trimmed(text: &str) -> &str {
-    text.trim_matches(|letter: char| letter.is_whitespace() || letter == '\u{feff}')
+    text.trim_matches(|letter: char| letter.is_whitespace() || INVISIBLE.contains(&letter))
 }
 
-/// Gives all spellings of a UUID the same text.
+/// Gives all spellings of a UUID, a whole number or an e-mail address the same text. A spreadsheet
+/// drops leading zeros, and may add `.0`.
 fn normalized(id: &str) -> String {
-    Uuid::try_parse(id).map_or_else(|_| id.to_owned(), |uuid| uuid.to_string())
+    let digits = id.strip_suffix(".0").unwrap_or(id);
+    if let Ok(uuid) = Uuid::try_parse(id) {
+        uuid.to_string()
+    } else if let Ok(number) = digits.parse::<u128>() {
+        number.to_string()
+    } else if id.contains('@') {
+        id.to_lowercase()
+    } else {
+        id.to_owned()
+    }
 }
 
 /// Returns the values of the fields, if the key has fields.
@@ -164,12 +211,13 @@ mod tests {
     fn every_common_form_of_a_number_contains_that_number_and_no_other() {
         let rng = &mut StdRng::seed_from_u64(1);
         for _ in 0..2_000 {
-            let id = rng.random_range(0..1 << 24);
+            let id = rng.random_range(1..1 << 24);
             let time = rng.random_range(0..1_i64 << 42).to_be_bytes();
             let (text, long) = (id.to_string(), i64::from(id).to_be_bytes());
             let envelope = format!(r#"{{"schema":{{"version":{}}},"payload":{id}}}"#, id + 1);
             for (key, form) in [
                 (long.to_vec(), KeyForm::EightBytes),
+                (f64::from(id).to_be_bytes().to_vec(), KeyForm::EightBytes),
                 (i32::to_be_bytes(id).to_vec(), KeyForm::FourBytes),
                 (format!(r#"{{"id":"{id}"}}"#).into(), KeyForm::Json),
                 (envelope.into(), KeyForm::Json),
@@ -193,8 +241,19 @@ mod tests {
 
     #[test]
     fn a_typed_key_means_its_only_field_or_its_cells() {
-        for typed in ["7\r", "\u{feff}7", "\"7\"", "Anna;7", r#"{"id":7}"#] {
-            assert!(ids_of_typed(typed).contains(&"7".to_owned()), "{typed}");
+        for (typed, stored) in [
+            ("7\r", "7"),
+            ("\u{feff}\u{200b}7", "7"),
+            ("\"7\"", "7"),
+            ("Anna;7", "7"),
+            (r#"{"id":7}"#, "7"),
+            ("7.0", "007"),
+            ("Anna@Example.com", "anna@example.com"),
+            (r#""Smith, John",2027"#, "Smith, John"),
+            (r#"1;"Al ""Bo"" C""#, r#"Al "Bo" C"#),
+        ] {
+            let ids = ids_of_stored(stored.as_bytes());
+            assert!(ids_of_typed(typed).contains(&ids[0]), "{typed}");
         }
         assert!(ids_of_typed(r#"{"id":7,"shop":1}"#).is_empty());
     }

@@ -8,6 +8,7 @@ use super::{KeyForm, KeyNumber};
 
 /// A stored key in [`Observations`] is cut off at this length.
 pub const SAMPLE_BYTES_MAX: usize = 300;
+const WINDOWS_MAX: usize = 10_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Observations {
@@ -15,6 +16,8 @@ pub struct Observations {
     pub forms: BTreeMap<KeyForm, Vec<u8>>,
     /// For a searched key: a stored key with a value that contains the same id in another form.
     pub other_spellings: BTreeMap<KeyNumber, Vec<u8>>,
+    /// Some of the stored keys with a value that are a searched key followed by a window.
+    pub windows: BTreeSet<(KeyNumber, Vec<u8>)>,
     /// The searched keys that have a tombstone, which contains the key itself.
     pub deleted: BTreeSet<KeyNumber>,
     /// The searched keys with a tombstone that has headers of its producer.
@@ -24,11 +27,20 @@ pub struct Observations {
 }
 
 impl Observations {
+    pub(super) fn add_window(&mut self, number: KeyNumber, key: &[u8]) {
+        if self.windows.len() < WINDOWS_MAX && key.len() < SAMPLE_BYTES_MAX {
+            self.windows.insert((number, key.to_vec()));
+        }
+    }
+
     pub fn add(&mut self, other: &Observations) {
         for (form, key) in &other.forms {
             self.forms.entry(*form).or_insert_with(|| key.clone());
         }
         self.other_spellings.extend(other.other_spellings.clone());
+        for (number, key) in &other.windows {
+            self.add_window(*number, key);
+        }
         self.deleted.extend(&other.deleted);
         self.deleted_with_headers
             .extend(&other.deleted_with_headers);

@@ -19,6 +19,11 @@ impl Committed {
 }
 
 impl ResolvedCut {
+    /// Whether the brokers support [`ResolvedCut::committed`].
+    pub fn can_list_commits(&self) -> bool {
+        self.has_times
+    }
+
     /// Returns, for each partition, the records from `from` on that are committed at the cut. A
     /// partition beyond `from` starts at 0. The brokers read only that part of their logs.
     pub fn committed(

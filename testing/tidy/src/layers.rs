@@ -272,6 +272,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         &[
             "ottla-registry",
             "ottla-platform",
+            "ottla-security",
             "ottla-service",
             "ottla-client",
             "ottla-admin",

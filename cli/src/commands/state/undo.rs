@@ -269,7 +269,7 @@ fn check_complete(args: &UndoArgs, report: &Report) -> Outcome {
         )
     } else if report.unknown > 0 || report.lacks_writes {
         (
-            "some keys lack a record or a writer that their correction needs".to_owned(),
+            "the correct values of some keys are unknown".to_owned(),
             "`ottla state history` shows what is left of a key, and `ottla produce` corrects it",
         )
     } else if report.impossible > 0 {

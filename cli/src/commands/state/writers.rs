@@ -66,6 +66,9 @@ pub(super) fn run(args: &WritersArgs, client: &ClientArgs) -> Outcome {
     let writes = found.more_writes + found.writers.iter().map(|one| one.writes).sum::<u64>();
     let (from, to) = (shown(&found.from), shown(&found.to));
     notice!("{} after {from}, up to {to}", counted(writes, "write"));
+    if found.is_shortened {
+        notice!("the period begins with the topic's window, because --from is earlier than that");
+    }
     if found.more_writes > 0 {
         let writes = counted(found.more_writes, "write");
         notice!("left out: {writes} of further writers; a shorter period has fewer writers");
@@ -124,7 +127,8 @@ pub(super) fn print_unknown(count: u64, noun: &str) {
     if count > 0 {
         notice!(
             "the writer of {} is unknown: brokers keep writers from feature level 3 on, for as long \
-             as the topic's ottla.state.window.ms, and not in archives, restores or mirrors",
+             as the topic's ottla.state.window.ms, and not in archives, restores or mirrors; a \
+             broker that crashes loses its newest ones, which the other replicas still have",
             counted(count, noun)
         );
     }

@@ -8,12 +8,12 @@ use ottla_client::cluster::Cluster;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::record::Record;
 use ottla_client::row;
+use ottla_state::key_search::FORGET_HEADER;
 use ottla_state::topic::{Change, Diff, Pages, RecordPosition, ResolvedCut, State};
 use ottla_state::{At, Brokers, StateError};
 
 use super::concurrent_writes;
 use super::transaction::Transaction;
-use crate::forget::is_erasure;
 use crate::writer::Writer;
 
 /// The keys that a revert covers. The default is all keys.
@@ -50,12 +50,12 @@ pub struct Revert {
     pub diff: Diff,
     /// The number of keys that were left out so far because they have changed since a preview.
     pub skipped: u64,
-    /// The number of keys that stay absent because they were forgotten. `diff` does not count them.
+    /// The number of keys that are left out because they were forgotten. `diff` omits them.
     pub forgotten: u64,
     keys: Keys,
     /// The hashes of the keys that have changed since a preview.
     newer: HashSet<u64>,
-    /// The hashes of the keys whose last record is the tombstone of an erasure.
+    /// The hashes of the keys that were erased after the wanted cut.
     erased: HashSet<u64>,
     hasher: RandomState,
     placement: Placement,
@@ -93,23 +93,45 @@ impl Revert {
     }
 
     fn find_forgotten(&mut self, brokers: &mut dyn Brokers, wanted: &State) -> Outcome {
-        let partitions = 0..self.latest.cut.bases().len() as i32;
-        let tombstones = Vec::from_iter(partitions.map(|it| self.latest.tombstones(it).clone()));
-        let mut tombstones = Pages::of(&self.latest.cut, &tombstones).entries();
-        while let Some(entry) = tombstones.next(brokers)? {
-            if is_erasure(&entry) {
-                let key = row::of_entry(&entry).key;
-                self.erased.insert(self.hasher.hash_one(key));
-            }
+        // Brokers that cannot list commits cannot forget keys either.
+        if self.diff.added + self.diff.changed == 0 || !self.latest.cut.can_list_commits() {
+            return Ok(());
         }
-        if self.erased.is_empty() || self.diff.added == 0 {
+        // Other records of the key may follow the erasure, so all since the wanted cut are read.
+        let cut = &self.latest.cut;
+        let mut resume = wanted.resume().0.into_iter();
+        let since = cut.bases().iter().map(|basis| {
+            let first = resume
+                .next()
+                .filter(|_| wanted.cut.topic_id == cut.topic_id);
+            first.unwrap_or(0).min(basis.end).max(basis.start)
+        });
+        let all = cut.committed(brokers, &Vec::from_iter(since))?;
+        let records = Vec::from_iter(all.into_iter().map(|it| it.records));
+        let mut pages = Pages::of(cut, &records).with_empty_values(true);
+        while let Some(page) = pages.next(brokers)? {
+            page.each(|record| -> Outcome {
+                let is_marked = || record.headers().any(|it| it.0 == FORGET_HEADER.as_bytes());
+                if let Some(key) = record
+                    .key()
+                    .filter(|_| record.value().is_none() && is_marked())
+                {
+                    self.erased.insert(self.hasher.hash_one(key));
+                }
+                Ok(())
+            })?;
+        }
+        if self.erased.is_empty() {
             return Ok(());
         }
         // The counts are shown before the first change, so they need a pass of their own.
         let mut diff = Diff::between(brokers, &self.latest, wanted)?;
         while let Some(change) = diff.next(brokers)? {
             if self.restores_forgotten(&change) {
-                self.diff.added -= 1;
+                match change.before {
+                    None => self.diff.added -= 1,
+                    Some(_) => self.diff.changed -= 1,
+                }
                 self.forgotten += u64::from(self.keys.has(key_of(&change)));
             }
         }
@@ -117,14 +139,14 @@ impl Revert {
     }
 
     fn restores_forgotten(&self, change: &Change) -> bool {
-        change.before.is_none() && self.erased.contains(&self.hasher.hash_one(key_of(change)))
+        change.after.is_some() && self.erased.contains(&self.hasher.hash_one(key_of(change)))
     }
 
     /// Returns the notice about the forgotten keys, if there are any.
     pub fn forgotten_notice(&self) -> Option<String> {
         let (topic, count) = (&self.latest.cut.topic, self.forgotten);
         (count > 0).then(|| {
-            format!("the keys of \"{topic}\" that were forgotten stay absent ({count} found)")
+            format!("the keys of \"{topic}\" that were forgotten do not get their values back ({count} found)")
         })
     }
 

@@ -131,8 +131,8 @@ impl Undo {
         })
     }
 
-    /// Plans the undo, and passes each line of the plan to `list`. With an appender, it also appends
-    /// the records. The caller then commits at once, or abandons the appender on an error.
+    /// Plans the undo, and passes each line of the plan to `list`. With an appender, it also
+    /// appends the records. The caller then commits at once, or abandons the appender on an error.
     pub fn prepare<E: From<Error>>(
         &self,
         brokers: &mut dyn Brokers,
@@ -197,7 +197,7 @@ impl Undo {
         match tally.check_rules(self) {
             Ok(warnings) => report.warnings.extend(warnings),
             Err(error) if appender.is_none() => return Err(error.into()),
-            // The rules suited the keys before the first append, and later writes have changed that.
+            // The rules suited the keys before the first append, but no longer do.
             Err(error) => report.warnings.push(error.summary()),
         }
         Ok(Prepared {
@@ -240,7 +240,8 @@ impl Undo {
         all: &[Passes<'_>],
         appends: bool,
     ) -> Outcome<Option<Pass>> {
-        let may_be_partial = self.mode == Mode::Whole && !all.iter().all(Passes::is_exact);
+        let is_exact = all.iter().all(Passes::is_exact) && self.rules.sums.is_empty();
+        let may_be_partial = self.mode == Mode::Whole && !is_exact;
         if self.plan.is_none() && !(appends && (may_be_partial || !self.rules.is_empty())) {
             return Ok(None);
         }

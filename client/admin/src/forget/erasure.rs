@@ -1,12 +1,13 @@
 //! The searches and the plans for all keys of a request in one topic.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use ottla_client::cluster::Cluster;
-use ottla_client::error::Outcome;
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::producer::Producer;
 use ottla_protocol::mirror::MIRROR_OF;
-use ottla_state::key_search::{KeyNumber, Search};
+use ottla_state::key_search::{KeyNumber, MANY_KEYS_LEVEL, Search};
 
 use super::keys::{batches, search_for};
 use super::{Key, Plan, Survey, wrong_form};
@@ -32,8 +33,13 @@ impl Erasure {
     /// Searches for the keys. `empty` has the topic and the options, and no keys. It fails if the
     /// topic may have one of the keys in another form.
     pub fn plan(cluster: &mut Cluster, empty: &Search, keys: &[Key]) -> Outcome<Erasure> {
+        let level = cluster.feature_level()?;
+        let mut keys = Cow::Borrowed(keys);
+        while keys.iter().any(|key| key.is_windowed)
+            && add_windows(cluster, empty, keys.to_mut(), level)?
+        {}
         let mut all = Vec::new();
-        for positions in batches(keys, cluster.feature_level()?) {
+        for positions in batches(&keys, level) {
             let keys = Vec::from_iter(positions.iter().map(|at| &keys[*at]));
             let search = search_for(&keys, empty.clone());
             let survey = Survey::of(cluster, &search)?;
@@ -74,4 +80,31 @@ impl Erasure {
         }
         all
     }
+}
+
+/// Adds the stored windows of the keys to their encodings, as far as one search reports them.
+/// Returns whether it has found any.
+fn add_windows(
+    cluster: &mut Cluster,
+    empty: &Search,
+    keys: &mut [Key],
+    level: i16,
+) -> Outcome<bool> {
+    if level < MANY_KEYS_LEVEL {
+        let what = format!("windowed keys are found only from feature level {MANY_KEYS_LEVEL}");
+        return Err(Error::new(Reason::StateUnsupported, ErrorKind::Other, what)
+            .hint("finalise the cluster's upgrade"));
+    }
+    let mut has_found = false;
+    for positions in batches(keys, level) {
+        let batch = Vec::from_iter(positions.iter().map(|at| &keys[*at]));
+        let survey = Survey::of(cluster, &search_for(&batch, empty.clone()))?;
+        for (number, window) in survey.observations.windows {
+            if let Some(at) = positions.get(number) {
+                keys[*at].encodings.push(window);
+                has_found = true;
+            }
+        }
+    }
+    Ok(has_found)
 }

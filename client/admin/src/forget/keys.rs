@@ -16,6 +16,8 @@ pub struct Key {
     pub form: KeyForm,
     /// The user has named the format or the schema.
     pub has_named_format: bool,
+    /// Each stored key that is an encoding followed by a window of Kafka Streams counts too.
+    pub is_windowed: bool,
     pub encodings: Vec<Vec<u8>>,
     /// The encodings for records that have the schema id in a header.
     pub bare_encodings: Vec<Vec<u8>>,
@@ -45,6 +47,7 @@ impl Key {
             },
             form,
             has_named_format: format.is_some(),
+            is_windowed: false,
             encodings: vec![bytes],
             bare_encodings: Vec::new(),
             schema_ids: (format != Some(DataFormat::Bytes)).then(BTreeSet::new),

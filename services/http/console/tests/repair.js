@@ -120,6 +120,27 @@ test("a wrong value leads to its writer, its changes, the plan and the result, w
   await checkLook("changes");
 });
 
+test("ticked keys and a chosen writer narrow the plan together", async () => {
+  await create("cards");
+  write("cards", "setup", { ann: { limit: 5, spent: 0 }, bob: { limit: 5, spent: 0 } });
+  write("cards", JOB, { ann: { limit: 0, spent: 0 }, bob: { limit: 0, spent: 0 } });
+  write("cards", "shop", { ann: { limit: 0, spent: 9 } });
+  await open("cards/diff?from=0:2");
+  await field("Choose ann").press("Space");
+  await press("Undo writes");
+  await field("Writer").selectOption({ label: `${JOB} (User:admin)` });
+  await press("Preview");
+  await sees("1 write chosen. 1 key will be corrected.");
+  await checkLook("writer");
+  await press("Undo");
+  await seesDialog("Undone");
+  await press("Close");
+  assert.deepEqual(await valuesOf("cards", "ann", "bob"), [
+    { limit: 5, spent: 9 },
+    { limit: 0, spent: 0 },
+  ]);
+});
+
 test("ticked keys narrow the plan, and any field can be a sum", async () => {
   await create("wallets");
   write("wallets", "shop", { ann: { cents: 100 }, bob: { cents: 100 } });

@@ -42,6 +42,9 @@ pub(super) struct KeysArgs {
     /// The keys are given in base64, and only these exact bytes count
     #[arg(long, conflicts_with_all = ["key_schema", "key_format"])]
     base64: bool,
+    /// Kafka Streams has appended a window to the keys; all windows of a key count
+    #[arg(long)]
+    windowed: bool,
     #[command(flatten)]
     schema: KeySchemaArgs,
 }
@@ -68,10 +71,11 @@ impl KeysArgs {
                 true => Key::new(typed, format).map_err(Fault::usage),
                 false => with_schema(typed, &encoders, &guids),
             };
-            let key = key.map_err(|fault| match self.keys {
+            let mut key = key.map_err(|fault| match self.keys {
                 Some(_) => self.invalid().why(format!("line {number}: {}", fault.what)),
                 None => fault,
             })?;
+            key.is_windowed = self.windowed;
             if distinct.insert(key.encodings.clone()) {
                 all.push(key);
             }
@@ -137,6 +141,7 @@ fn with_schema(typed: &str, encoders: &[Encoder], guids: &BTreeMap<i32, Uuid>) -
         typed: typed.to_owned(),
         form: KeyForm::Schema,
         has_named_format: true,
+        is_windowed: false,
         encodings,
         bare_encodings: key_encodings(&encoders, json, Encoder::encode_bare)?,
         schema_ids: Some(schema_ids),

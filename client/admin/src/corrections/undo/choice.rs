@@ -44,6 +44,8 @@ pub(super) struct Chosen {
     pub(super) certain: Vec<Offsets>,
     /// These meet all conditions but that on the writer, who is unknown.
     pub(super) of_unknown_writers: Vec<Offsets>,
+    /// These may meet the conditions, but are in open transactions.
+    pub(super) open: Vec<Offsets>,
 }
 
 impl Chosen {
@@ -75,8 +77,12 @@ impl FieldPath {
         self.0.starts_with(&outer.0)
     }
 
-    /// Whether the field that a plan shows as `shown` is this one, or is inside it.
+    /// Whether the field that a plan shows as `shown` is this one, or is inside it. The path
+    /// `value` also names a whole value.
     pub(super) fn contains(&self, shown: &str) -> bool {
+        if shown.is_empty() {
+            return self.0 == ["value"];
+        }
         let rest = shown.strip_prefix(&self.to_string());
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
     }
@@ -159,17 +165,28 @@ impl Choice {
         brokers: &mut dyn Brokers,
         codec: &mut dyn ValueCodec,
         records: &Records,
+        includes_open: bool,
     ) -> Outcome<Chosen> {
         let mut offsets = records.of_period.clone();
+        if includes_open {
+            let pairs = offsets.iter_mut().zip(&records.open_at_end);
+            pairs.for_each(|(all, open)| *all |= open);
+        }
         let mut unknown = vec![Offsets::default(); offsets.len()];
         if !self.producer_ids.is_empty() || self.names_client() {
-            offsets = self.by_origin(brokers, records, &mut unknown)?;
+            offsets = self.by_origin(brokers, records, &offsets, &mut unknown)?;
         }
         if !self.headers.is_empty() || !self.filter.is_empty() {
             offsets = self.by_content(brokers, codec, records, &offsets)?;
         }
+        let mut open = Vec::new();
+        for (all, of_period) in offsets.iter_mut().zip(&records.of_period) {
+            open.push(&*all - of_period);
+            *all = &*all & of_period;
+        }
         let pairs = || offsets.iter().zip(&unknown);
         Ok(Chosen {
+            open,
             certain: pairs().map(|(all, unknown)| all - unknown).collect(),
             of_unknown_writers: pairs().map(|(all, unknown)| all & unknown).collect(),
         })
@@ -180,11 +197,12 @@ impl Choice {
         &self,
         brokers: &mut dyn Brokers,
         records: &Records,
+        offsets: &[Offsets],
         unknown: &mut [Offsets],
     ) -> Outcome<Vec<Offsets>> {
         let mut theirs = vec![Offsets::default(); unknown.len()];
         let mut knows_any = None;
-        (records.source).origins(brokers, &records.of_period, |partition, origin| {
+        (records.source).origins(brokers, offsets, |partition, origin| {
             *knows_any.get_or_insert(false) |= origin.writer.is_some();
             if (self.producer_ids.is_empty() || self.producer_ids.contains(&origin.producer_id))
                 && (origin.writer.as_ref()).is_none_or(|writer| self.takes_writer(writer))
@@ -202,7 +220,7 @@ impl Choice {
                 .why("writers are kept from feature level 3, for as long as the topic's window")
                 .hint("choose the writes by their period, producer id, headers or values"));
         }
-        let pairs = records.of_period.iter().zip(&theirs);
+        let pairs = offsets.iter().zip(&theirs);
         Ok(pairs.map(|(all, theirs)| all & theirs).collect())
     }
 
@@ -232,7 +250,7 @@ impl Choice {
     }
 
     /// A correction repeats the headers and the fields of another write, and may have its user.
-    /// Choosing it by those would bring back what it has undone, so only [`UNDO_HEADER`] chooses it.
+    /// Choosing it by those would bring back what it has undone, so it needs [`UNDO_HEADER`].
     pub(super) fn takes_kind_of(&self, version: &Version) -> bool {
         let takes_corrections = self.headers.iter().any(|it| it.0 == UNDO_HEADER);
         self.headers.is_empty() && self.filter.is_empty() && !self.names_client()

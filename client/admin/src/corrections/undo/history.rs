@@ -4,7 +4,7 @@
 //! correction itself, only the change that they do not explain is left: that of writes before the
 //! period, and of overwritten conflicts.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use ottla_protocol::record::Record;
@@ -27,6 +27,9 @@ const CORRECTIONS_MAX: usize = 32;
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Undone {
     records: VecDeque<(i32, i64)>,
+    /// The undone writes before `records`, if there were too many to name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    omitted: Option<Omitted>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     fields: Vec<FieldPath>,
     /// The fields that the undo has treated as sums. Later undos of the key do so too.
@@ -41,6 +44,22 @@ pub(super) struct Undone {
     /// Otherwise this has the time of the plan, so that no two corrections have the same header.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     planned: Option<i64>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct Omitted {
+    first: (i32, i64),
+    /// The checksum of all their positions, in order.
+    crc: u32,
+}
+
+impl Omitted {
+    fn with(earlier: Option<Omitted>, position: (i32, i64)) -> Option<Omitted> {
+        let (first, crc) = earlier.map_or((position, 0), |it| (it.first, it.crc));
+        let crc = crc32c::crc32c_append(crc, &position.0.to_be_bytes());
+        let crc = crc32c::crc32c_append(crc, &position.1.to_be_bytes());
+        Some(Omitted { first, crc })
+    }
 }
 
 /// Finds the records of a key that repeat the [`UNDONE_HEADER`] of an earlier one.
@@ -118,11 +137,30 @@ impl Undone {
     }
 
     pub(super) fn add(&mut self, position: RecordPosition) {
-        if self.records.len() == NAMED_RECORDS_MAX {
-            self.records.pop_front();
+        if self.records.len() == NAMED_RECORDS_MAX
+            && let Some(oldest) = self.records.pop_front()
+        {
+            self.omitted = Omitted::with(self.omitted, oldest);
         }
         self.records
             .push_back((position.partition, position.offset));
+    }
+
+    /// Names the omitted writes if they are exactly the chosen ones among the `earlier` writes.
+    /// Otherwise it returns the chosen writes that may be among them.
+    fn complete(&mut self, earlier: &[Write]) -> Vec<(i32, i64)> {
+        let (Some(omitted), Some(&first_named)) = (self.omitted, self.records.front()) else {
+            return Vec::new();
+        };
+        let index_of = |place| earlier.iter().position(|it| it.place() == place);
+        let range = index_of(omitted.first).unwrap_or(0)..index_of(first_named).unwrap_or(0);
+        let between = earlier.get(range).unwrap_or_default().iter();
+        let chosen = between.filter(|it| it.role == Role::Chosen);
+        let mut chosen = Vec::from_iter(chosen.map(Write::place));
+        if chosen.iter().copied().fold(None, Omitted::with) == Some(omitted) {
+            self.records.extend(chosen.drain(..));
+        }
+        chosen
     }
 
     fn positions(&self) -> impl Iterator<Item = RecordPosition> {
@@ -171,8 +209,16 @@ type Skips<'a> = BTreeMap<RecordPosition, Vec<&'a FieldPath>>;
 
 struct History<'a> {
     writes: &'a [Write],
-    /// By the index of its write, what each correction has undone, and the result of that.
-    corrections: BTreeMap<usize, (Undone, Value)>,
+    /// The corrections that are followed, by the indexes of their writes.
+    corrections: BTreeMap<usize, Followed>,
+    /// The writes that a correction may have undone, although no followed one names them.
+    doubtful: BTreeSet<(i32, i64)>,
+}
+
+struct Followed {
+    undone: Undone,
+    /// The results of leaving out the writes that it names, for each side of a conflict.
+    results: [Value; 2],
 }
 
 /// Replays all records of a key, and tells `visit` how much of each is left out.
@@ -184,7 +230,7 @@ pub(super) fn replay(
 ) -> Replay {
     let history = History::of(writes);
     let mut sums = sums.to_vec();
-    for path in history.corrections.values().flat_map(|it| &it.0.sums) {
+    for path in history.corrections.values().flat_map(|it| &it.undone.sums) {
         if !sums.contains(path) && sums.len() < NAMED_FIELDS_MAX {
             sums.push(path.clone());
         }
@@ -193,6 +239,8 @@ pub(super) fn replay(
     let chosen = Skips::from_iter(chosen.map(|it| (it.version.position(), Vec::from_iter(fields))));
     let mut skips = history.with_undone(chosen.clone());
     let mut replay = history.run(writes.len(), &skips, &sums, visit);
+    let is_doubtful = |it: &RecordPosition| history.doubtful.contains(&(it.partition, it.offset));
+    replay.has_doubtful_sums = chosen.keys().any(is_doubtful);
     skips.retain(|position, named| {
         let Some(own) = chosen.get(position) else {
             return true;
@@ -221,26 +269,35 @@ fn add_skips<'a>(skips: &mut Skips<'a>, undone: &'a Undone) {
 impl<'a> History<'a> {
     fn of(writes: &'a [Write]) -> History<'a> {
         let all = writes.iter().enumerate();
-        let mut named =
-            Vec::from_iter(all.filter_map(|(at, it)| Some((at, Undone::of(&it.version)?))));
+        let named = Vec::from_iter(all.filter_map(|(at, it)| Some((at, Undone::of(&it.version)?))));
         let mut history = History {
             writes,
             corrections: BTreeMap::new(),
+            doubtful: BTreeSet::new(),
         };
-        for (at, undone) in named.split_off(named.len().saturating_sub(CORRECTIONS_MAX)) {
+        let older = named.len().saturating_sub(CORRECTIONS_MAX);
+        for (number, (at, mut undone)) in named.into_iter().enumerate() {
+            history.doubtful.extend(undone.complete(&writes[..at]));
+            if number < older {
+                history.doubtful.extend(undone.records);
+                continue;
+            }
+            // This correction makes up for whatever the earlier ones have done with these writes.
+            for place in &undone.records {
+                history.doubtful.remove(place);
+            }
             let mut skips = Skips::new();
             add_skips(&mut skips, &undone);
-            let result = history
-                .run(at, &history.with_undone(skips), &undone.sums, |_, _| {})
-                .later;
-            history.corrections.insert(at, (undone, result));
+            let replay = history.run(at, &history.with_undone(skips), &undone.sums, |_, _| {});
+            let results = replay.into_results();
+            history.corrections.insert(at, Followed { undone, results });
         }
         history
     }
 
     /// Adds the writes that the corrections name. A correction that is undone itself names none.
     fn with_undone<'s>(&'s self, mut skips: Skips<'s>) -> Skips<'s> {
-        for (at, (undone, _)) in self.corrections.iter().rev() {
+        for (at, Followed { undone, .. }) in self.corrections.iter().rev() {
             if !skips.contains_key(&self.writes[*at].version.position()) {
                 add_skips(&mut skips, undone);
             }
@@ -259,8 +316,10 @@ impl<'a> History<'a> {
         for (at, write) in self.writes[..end].iter().enumerate() {
             let fields = skips.get(&write.version.position());
             let skipped = match self.corrections.get(&at) {
-                Some((_, result)) if fields.is_none() && write.role != Role::Initial => {
-                    replay.add_correction(result, Rc::clone(&write.version))
+                Some(Followed { undone, results })
+                    if fields.is_none() && write.role != Role::Initial =>
+                {
+                    replay.add_correction(results, &undone.sums, Rc::clone(&write.version))
                 }
                 _ => write.add_to(&mut replay, fields.map(Vec::as_slice)),
             };
@@ -271,6 +330,11 @@ impl<'a> History<'a> {
 }
 
 impl Write {
+    fn place(&self) -> (i32, i64) {
+        let RecordPosition { partition, offset } = self.version.position();
+        (partition, offset)
+    }
+
     pub(super) fn add_to(
         &self,
         replay: &mut Replay,

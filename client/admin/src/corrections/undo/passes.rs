@@ -95,10 +95,13 @@ impl<'a> Passes<'a> {
     ) -> Outcome<Passes<'a>> {
         let timestamp_type = cluster.topic_config(&period.from.topic, "message.timestamp.type");
         let records = Records::find(brokers, period, &undo.choice.prefix)?;
-        let chosen = undo.choice.among(brokers, codec, &records)?;
+        let chosen = undo
+            .choice
+            .among(brokers, codec, &records, period.is_open_ended)?;
         let mut candidates = chosen.certain.clone();
         for (at, candidates) in candidates.iter_mut().enumerate() {
             *candidates |= &chosen.of_unknown_writers[at];
+            *candidates |= &chosen.open[at];
             let since = &records.replayed[at] - &records.initial[at];
             *candidates |= &records.losses[at].suspects(&since);
         }
@@ -135,7 +138,9 @@ impl<'a> Passes<'a> {
         let Records { source, latest, .. } = &self.records;
         let mut pass = self.empty_pass(brokers, first)?;
         let candidates = self.candidates.iter().zip(&pass.records);
-        let candidates = Vec::from_iter(candidates.map(|(all, of_range)| all & of_range));
+        let mut candidates = Vec::from_iter(candidates.map(|(all, of_range)| all & of_range));
+        let pairs = candidates.iter_mut().zip(&self.chosen.open);
+        pairs.for_each(|(all, open)| *all |= open);
         let sums = Rc::from(&self.undo.rules.sums[..]);
         source.keys(brokers, &candidates, |position, record| {
             let is_chosen = || has(&self.chosen.certain, position);
@@ -170,6 +175,14 @@ impl<'a> Passes<'a> {
                 slot.has_undecided = true;
             }
         })?;
+        source.keys(brokers, &self.chosen.open, |_, record| {
+            if let Some(slot) = pass.get(record.key()) {
+                slot.has_open_write = true;
+            }
+        })?;
+        if !self.undo.rules.sums.is_empty() {
+            self.find_aborted_corrections(brokers, &mut pass)?;
+        }
         self.read(brokers, codec, &mut pass, memory_bytes, false)?;
         if pass.slots.values().any(|slot| slot.needs_buffer) {
             self.read(brokers, codec, &mut pass, memory_bytes, true)?;
@@ -180,6 +193,29 @@ impl<'a> Passes<'a> {
             self.sample_history(brokers, codec, &pass);
         }
         Ok(pass)
+    }
+
+    /// A `read_uncommitted` writer may have added to the sum in such a record.
+    fn find_aborted_corrections(&self, brokers: &mut dyn Brokers, pass: &mut Pass) -> Outcome {
+        let Records {
+            source,
+            uncommitted,
+            ..
+        } = &self.records;
+        let mut offsets = vec![Offsets::default(); uncommitted.len()];
+        source.keys(brokers, uncommitted, |position, record| {
+            if pass.get(record.key()).is_some() {
+                offsets[position.partition as usize].insert(position.offset);
+            }
+        })?;
+        source.records(brokers, &offsets, |partition, record| {
+            let is_correction = Undone::of_record(&record.to_owned()).is_some();
+            if let Some(slot) = pass.get(record.key()).filter(|_| is_correction) {
+                let offset = record.offset.0;
+                slot.aborted.push(RecordPosition { partition, offset });
+            }
+            Ok(())
+        })
     }
 
     fn empty_pass(&self, brokers: &mut dyn Brokers, first: &[u8]) -> Outcome<Pass> {
@@ -235,6 +271,7 @@ impl<'a> Passes<'a> {
             if slot.partitions.is_empty() && !is_repeated {
                 self.replay(slot, version);
             } else {
+                slot.pass_aborted(version.position(), Undone::of(&version).is_some());
                 slot.buffered_bytes += version.size_bytes();
                 slot.buffered.push(version.position(), version);
             }
@@ -304,6 +341,7 @@ impl<'a> Passes<'a> {
         let write = self.write(version);
         let is_chosen = write.role == Role::Chosen;
         let is_correction = Undone::of(&write.version).is_some();
+        slot.pass_aborted(write.version.position(), is_correction);
         if let Some(last) = slot.replay.last.as_ref().filter(|_| !is_correction) {
             let values = [&last.json, &write.version.json];
             self.constant_changes.borrow_mut().add(values, is_chosen);

@@ -11,6 +11,8 @@ use super::choice::Choice;
 pub struct Period {
     pub from: ResolvedCut,
     pub to: ResolvedCut,
+    /// The period ends at the present, so another run would also cover its open transactions.
+    pub(super) is_open_ended: bool,
     /// The remarks for a user who may have meant other writes.
     pub(super) warnings: Vec<String>,
 }
@@ -23,6 +25,7 @@ impl Period {
         [from, to]: [&At; 2],
         choice: &Choice,
     ) -> Result<Vec<Period>, StateError> {
+        let is_open_ended = *to == At::Latest && choice.names_writer();
         let mut cuts = [from.clone(), to.clone()];
         // All topics get the same times, so that the period has each transaction in all or none.
         if let [first, _, ..] = topics {
@@ -34,7 +37,12 @@ impl Period {
             });
         }
         let [from, to] = &cuts;
-        let resolve = |topic: &String| Period::in_topic(brokers, topic, from, to, choice);
+        let resolve = |topic: &String| {
+            Ok(Period {
+                is_open_ended,
+                ..Period::in_topic(brokers, topic, from, to, choice)?
+            })
+        };
         topics.iter().map(resolve).collect()
     }
 
@@ -53,6 +61,7 @@ impl Period {
         let mut period = Period {
             from: start,
             to: resolve_end(brokers, topic, to)?,
+            is_open_ended: false,
             warnings: Vec::new(),
         };
         // A mistyped date must not delete every key.

@@ -57,6 +57,17 @@ impl KeyPlan {
         records
     }
 
+    /// Lists a key that gets no correction with the `reason`, and with its present value.
+    fn list_whole(&mut self, reason: Action, now: Option<&[u8]>) {
+        self.left = Some(reason);
+        self.correction.changes.push(FieldChange {
+            action: reason,
+            field: String::new(),
+            now: now.map(Vec::from),
+            earlier: None,
+        });
+    }
+
     /// Gives up the correction, and lists its changes with the `reason`.
     pub(super) fn leave(&mut self, reason: Action) {
         if self.record().is_some() {
@@ -69,6 +80,19 @@ impl KeyPlan {
 
 impl Passes<'_> {
     pub(super) fn plan(&self, key: &[u8], slot: &Slot, codec: &mut dyn ValueCodec) -> KeyPlan {
+        let mut plan = self.plan_committed(key, slot, codec);
+        // Without `live`, the open transaction aborts an undo that has a record for the key.
+        if slot.has_open_write && plan.left.is_none() {
+            match plan.record() {
+                None => plan.list_whole(Action::InTransaction, None),
+                Some(_) if self.undo.is_live() => plan.leave(Action::InTransaction),
+                Some(_) => {}
+            }
+        }
+        plan
+    }
+
+    fn plan_committed(&self, key: &[u8], slot: &Slot, codec: &mut dyn ValueCodec) -> KeyPlan {
         let mut plan = KeyPlan {
             key: key.to_vec(),
             decoded_key: None,
@@ -94,16 +118,19 @@ impl Passes<'_> {
         };
         let (undo, topic) = (self.undo, self.topic());
         if slot.is_unknown() {
-            plan.left = Some(Action::Unknown);
-            plan.correction.changes.push(FieldChange {
-                action: Action::Unknown,
-                field: String::new(),
-                now: last.json.as_deref().map(Vec::from),
-                earlier: None,
-            });
+            plan.list_whole(Action::Unknown, last.json.as_deref());
         } else {
             let fields = &undo.choice.fields;
             plan.correction = (slot.replay).finish(undo.side, fields, &undo.rules, topic, codec);
+            let is_sum =
+                |it: &FieldChange| slot.replay.sums().iter().any(|sum| sum.contains(&it.field));
+            if (slot.may_build_on_aborted || slot.replay.has_doubtful_sums)
+                && plan.correction.changes.iter().any(is_sum)
+            {
+                plan.correction = Correction::default();
+                plan.notes.has_doubtful_sum = true;
+                plan.list_whole(Action::Unknown, last.json.as_deref());
+            }
         }
         if slot.notes.writes > 0 && !slot.notes.is_gone {
             plan.fits = slot.replay.fits(&undo.rules);

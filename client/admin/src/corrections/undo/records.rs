@@ -15,7 +15,10 @@ pub(super) struct Records {
     pub(super) latest: State,
     /// The records below these offsets have expired.
     pub(super) log_starts: Vec<i64>,
-    pub(super) ends_in_transaction: bool,
+    /// The records whose transactions are open at the end of the period.
+    pub(super) open_at_end: Vec<Offsets>,
+    /// The offsets since the period began that may have an aborted record.
+    pub(super) uncommitted: Vec<Offsets>,
     pub(super) of_period: Vec<Offsets>,
     /// The records with which keys entered the period, as far as the keys were written since.
     pub(super) initial: Vec<Offsets>,
@@ -112,7 +115,8 @@ impl Records {
                 latest: latest.cut.clone(),
             },
             latest,
-            ends_in_transaction: at_end.iter().any(|it| !it.undecided.is_empty()),
+            open_at_end: at_end.iter().map(|it| it.undecided.clone()).collect(),
+            uncommitted: Vec::new(),
             of_period: Vec::new(),
             initial: Vec::new(),
             replayed: Vec::new(),
@@ -120,6 +124,9 @@ impl Records {
         };
         for (at, committed) in since.records.iter().enumerate() {
             let partition = at as i32;
+            let start = records.log_starts[at].max(first.get(at).copied().unwrap_or(0));
+            let all = Offsets::of_range(start..now.bases()[at].end.max(start));
+            records.uncommitted.push(&all - committed);
             let mut since = committed - &decided(committed, from, at, &at_start);
             let mut initial = Offsets::default();
             if let Some(at_start) = at_start.get(at) {
@@ -137,6 +144,7 @@ impl Records {
             records.replayed.push(since);
             records.initial.push(initial);
         }
+        records.open_at_end.resize(partitions, Offsets::default());
         if !is_exact {
             records.find_losses(brokers, period, &first, since.holes)?;
         }

@@ -5,6 +5,7 @@
 //! the fields that are conflicts.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -102,7 +103,11 @@ pub(super) struct Replay {
     has_met_schema: bool,
     /// The last record with a value, or with a change event.
     last_present: Option<Rc<Version>>,
+    /// If the last record is a correction, this is the value before it.
+    replaced: Option<Value>,
     sums: Option<Rc<[FieldPath]>>,
+    /// What the chosen writes have added may have been subtracted already.
+    pub(super) has_doubtful_sums: bool,
 }
 
 /// The result for one key.
@@ -173,6 +178,7 @@ impl Replay {
     }
 
     fn set_last(&mut self, version: Rc<Version>) {
+        self.replaced = None;
         if version.entry.record.value.is_some() {
             self.last_present = Some(Rc::clone(&version));
         }
@@ -202,18 +208,72 @@ impl Replay {
         self.add_change(&old, version, chosen)
     }
 
-    /// Adds the record of an earlier undo, as far as it differs from the `result` of leaving out
-    /// the writes that it names.
-    pub(super) fn add_correction(&mut self, result: &Value, version: Rc<Version>) -> Skipped {
+    /// Returns the results for [`Side::Later`] and for [`Side::Earlier`].
+    pub(super) fn into_results(self) -> [Value; 2] {
+        [self.later, self.earlier]
+    }
+
+    /// Adds the record of an earlier undo, as far as it differs from the result of leaving out the
+    /// writes that it names. That undo has had `its_sums`, and these [`Replay::into_results`].
+    pub(super) fn add_correction(
+        &mut self,
+        [later, earlier]: &[Value; 2],
+        its_sums: &[FieldPath],
+        version: Rc<Version>,
+    ) -> Skipped {
+        let mut result = later.clone();
+        for path in self.sums.clone().iter().flat_map(|sums| sums.iter()) {
+            let Some(written) = field(&version.json, path) else {
+                continue;
+            };
+            if Some(written) != field(earlier, path) || Some(written) == field(later, path) {
+                continue;
+            }
+            // The undo has overwritten a conflict in this sum.
+            if !its_sums.contains(path) {
+                // It has thereby dropped good writes, which this replay keeps.
+                result = with_field(&result, path, written.to_vec());
+            } else if let Some(sum) = field(&self.later, path) {
+                self.earlier = with_field(&self.earlier, path, sum.to_vec());
+            }
+        }
+        let replaced = self.last.as_ref().map(|last| last.json.clone());
+        let mut skipped = Skipped::All;
         if is_same(result.as_deref(), version.json.as_deref(), 0) {
             // A key in several partitions has the same correction in each.
-            if let Some(last) = self.last.as_ref().filter(|it| it.json != version.json) {
-                self.last_corrected = Some([last.json.clone(), self.later.clone()]);
+            if let Some(replaced) = replaced.clone().filter(|it| *it != version.json) {
+                self.last_corrected = Some([replaced, self.later.clone()]);
             }
             self.set_last(version);
-            return Skipped::All;
+        } else {
+            self.replaced = None;
+            skipped = self.add_change(&result, version, None);
         }
-        self.add_change(result, version, None)
+        self.replaced = replaced;
+        skipped
+    }
+
+    /// Returns the value that a write was based on. That is the one before the correction `old`, if
+    /// the write brings back a field that the correction has changed. Sums are no evidence.
+    fn basis_of(&self, old: &Value, new: &Value) -> Value {
+        let Some(replaced) = self.replaced.as_ref().filter(|_| !self.sums().is_empty()) else {
+            return old.clone();
+        };
+        let mut faulty = BTreeMap::new();
+        differences(
+            [old.as_deref(), replaced.as_deref()],
+            &mut |path, [_, value]| {
+                faulty.insert(path.to_owned(), value.map(Vec::from));
+            },
+        );
+        let mut is_stale = false;
+        differences([old.as_deref(), new.as_deref()], &mut |path, [_, value]| {
+            is_stale |= faulty
+                .get(path)
+                .is_some_and(|it| is_same(it.as_deref(), value, 1))
+                && !self.sums().iter().any(|sum| sum.contains(path));
+        });
+        if is_stale { replaced } else { old }.clone()
     }
 
     fn add_change(
@@ -259,7 +319,9 @@ impl Replay {
             let [later, earlier] = [[old, &new, &self.later], [old, &new, &self.earlier]];
             let result = merged(later, Side::Later).or_else(|| new.clone());
             let later = with_sums(later, result, self.sums());
-            self.earlier = with_sums(earlier, merged(earlier, Side::Earlier), self.sums());
+            // The sums of a stale write have lost their correction, which makes them conflicts.
+            let terms = [&self.basis_of(old, &new), &new, &self.earlier];
+            self.earlier = with_sums(terms, merged(earlier, Side::Earlier), self.sums());
             self.later = later;
             self.last_kept = Some(Rc::clone(&version));
             if self.earlier == version.json {

@@ -5,9 +5,11 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::record::Text;
 use ottla_client::record::brief::quoted;
+use ottla_state::Offsets;
 use serde::ser::SerializeMap as _;
 use serde::{Serialize, Serializer};
 
+use super::choice::Chosen;
 use super::passes::Passes;
 use super::plan::KeyPlan;
 use super::replay::{Action, FieldChange};
@@ -61,7 +63,7 @@ pub struct Report {
     pub unknown: u64,
     /// Writes of the period are gone, and their keys may be too, so that no line names them.
     pub lacks_writes: bool,
-    /// The number of keys that a live undo leaves for another run.
+    /// The number of keys that are left for another run.
     pub remaining: u64,
     pub partial_transactions: u64,
     /// The first corrected keys that others wrote during the commit, and may have given the faulty
@@ -80,8 +82,11 @@ pub(super) struct Tally {
     pub(super) keyless: u64,
     /// The number of corrected keys that were written again during a live undo.
     pub(super) written_again: u64,
+    /// The number of records that meet the conditions, or may.
+    matches: u64,
     unknown_writers: u64,
     undecided: u64,
+    doubtful_sums: u64,
     undecodable: u64,
     gone: u64,
     omitted: u64,
@@ -98,6 +103,7 @@ impl Tally {
         report.writes += plan.notes.writes;
         self.writes_hash = self.writes_hash.wrapping_add(plan.notes.writes_hash);
         self.undecodable += u64::from(plan.notes.has_undecodable);
+        self.doubtful_sums += u64::from(plan.notes.has_doubtful_sum);
         self.has_events |= plan.notes.has_event;
         self.has_corrected_key |= plan.notes.is_corrected;
         self.omitted += plan.notes.omitted;
@@ -153,6 +159,9 @@ impl Tally {
         let report = &mut self.report;
         let mut losses = passes.records.losses.iter();
         report.lacks_writes |= losses.any(|it| it.has_hole_in_period());
+        let Chosen { certain, open, .. } = &passes.chosen;
+        self.matches += certain.iter().chain(open).map(Offsets::len).sum::<u64>();
+        self.matches += passes.chosen.unknown_count();
         self.unknown_writers += passes.chosen.unknown_count();
         for field in passes.constant_changes.borrow().fields() {
             if !passes.undo.rules.covers(field)
@@ -163,7 +172,8 @@ impl Tally {
             }
         }
         let mut warnings = passes.period.warnings.clone();
-        if passes.records.ends_in_transaction {
+        let mut open = passes.records.open_at_end.iter();
+        if !passes.period.is_open_ended && open.any(|it| !it.is_empty()) {
             let warning = "a transaction is open at the end of the period, and is not undone";
             warnings.push(warning.to_owned());
         }
@@ -195,7 +205,7 @@ impl Tally {
             (0, _) if !self.report.lacks_writes => return Ok(()),
             (0, _) => "writes of the period have been removed together with their keys".to_owned(),
             (count, keys) => format!(
-                "needed records have been removed or have unknown writers, for {count} of the \
+                "needed records are gone, have unknown writers or leave a sum in doubt, for {count} of the \
                  keys: {keys}{}",
                 if count > NAMED_MAX as u64 {
                     ", ..."
@@ -247,6 +257,11 @@ impl Tally {
             ),
             (self.undecided, undecided),
             (
+                self.doubtful_sums,
+                "keys are unknown because an earlier undo may have corrected their sums: a writer \
+                 may have read its aborted record, or its record is too old to follow",
+            ),
+            (
                 self.undecodable,
                 "keys have a value that no schema decodes completely, which is one field",
             ),
@@ -262,6 +277,10 @@ impl Tally {
         }
         for (applies, warning) in [
             (self.has_events, change_event::WARNING),
+            (
+                undo.choice.names_writer() && self.matches == 0,
+                "no write of the period meets the conditions; check the names and the period",
+            ),
             (
                 report.lacks_writes,
                 "writes of the period have been removed, and a key that has no record left is not \

@@ -99,6 +99,9 @@ impl Rules {
                 let error = Error::invalid_input(what).why("no chosen key has this field");
                 return Err(error.hint(match has_events {
                     true => "the fields of a change event's row begin with after., as in a plan",
+                    false if path.0 == ["value"] => {
+                        "for a binary number, name the format of values"
+                    }
                     false => "the plan without this rule shows the paths of the fields",
                 }));
             } else if no_number > 0 {
@@ -187,8 +190,9 @@ pub(super) fn with_sums(
     let term = |json: Json<'_>| number(json.filter(|it| *it != b"null").unwrap_or(b"0"));
     sums.iter().fold(merged, |merged, path| {
         let [old, new, earlier] = [old, new, earlier].map(|value| field(value, path));
+        let result = field(&merged, path);
         let is_merged_right =
-            is_same(old, earlier, 1) || is_same(old, new, 1) && field(&merged, path) == earlier;
+            is_same(old, earlier, 1) && result == new || is_same(old, new, 1) && result == earlier;
         let sum = new.filter(|_| !is_merged_right).and_then(|new| {
             let terms = [term(earlier), number(new), term(old).map(Number::negated)];
             total(terms, new)

@@ -18,6 +18,8 @@ pub(super) struct Notes {
     pub(super) skipped: Vec<(RecordPosition, Skipped)>,
     pub(super) has_undecodable: bool,
     pub(super) has_event: bool,
+    /// An earlier undo may have corrected a sum already.
+    pub(super) has_doubtful_sum: bool,
     /// A later write has deleted the key, or retention has.
     pub(super) is_gone: bool,
     /// A correction follows a chosen write.
@@ -35,6 +37,12 @@ pub(super) struct Slot {
     /// Set for a key that is in several partitions.
     pub(super) partitions: Vec<i32>,
     pub(super) has_undecided: bool,
+    /// A record in an open transaction meets the conditions.
+    pub(super) has_open_write: bool,
+    /// The positions of the key's aborted corrections that no replayed record has followed yet.
+    pub(super) aborted: Vec<RecordPosition>,
+    /// A write follows an aborted correction, and its writer may have read that.
+    pub(super) may_build_on_aborted: bool,
     /// The last record that was read, in the order of partitions and offsets.
     pub(super) last_read: Option<RecordPosition>,
     /// The number of records that were read. A key with many is probably still being written.
@@ -62,6 +70,13 @@ impl Slot {
             + self.buffered_bytes
             + size_of_val(&self.notes.skipped[..])
             + self.notes.undone.size_bytes()
+    }
+
+    /// Notes the key's next committed record.
+    pub(super) fn pass_aborted(&mut self, next: RecordPosition, is_correction: bool) {
+        let count = self.aborted.len();
+        (self.aborted).retain(|it| it.partition != next.partition || *it > next);
+        self.may_build_on_aborted |= self.aborted.len() < count && !is_correction;
     }
 
     /// Whether the undo cannot tell what the key would be without the chosen writes.

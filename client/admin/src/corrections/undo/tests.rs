@@ -42,7 +42,7 @@ fn undo(history: &str, fields: &[&str], side: Side) -> (Option<String>, Vec<Stri
     undo_with(history, fields, side, &Rules::default())
 }
 
-/// Like [`undo`]. The earlier undos had the same sums.
+/// Like [`undo`]. The earlier undos had the same sums, unless their indexes end with `,?`.
 fn undo_with(
     history: &str,
     fields: &[&str],
@@ -58,7 +58,12 @@ fn undo_with(
             .split(',')
             .filter_map(|it| Some((0, it.parse::<i64>().ok()?)));
         let records = Vec::from_iter(records);
-        let undone = json!({"records": records, "fields": fields, "sums": rules.sums, "crc": crc});
+        let sums = &rules.sums[..if indexes.ends_with('?') {
+            0
+        } else {
+            rules.sums.len()
+        }];
+        let undone = json!({"records": records, "fields": fields, "sums": sums, "crc": crc});
         (UNDONE_HEADER.into(), Some(undone.to_string().into()))
     };
     let write = |(offset, written): (i64, &str)| {

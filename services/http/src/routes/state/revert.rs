@@ -62,7 +62,7 @@ pub(crate) struct Reverted {
     removed: u64,
     /// The number of keys that are left as they are because of `seen`.
     skipped: u64,
-    /// The number of keys that stay absent because `ottla state forget` has deleted them.
+    /// The number of keys that are left as they are because `ottla state forget` has erased them.
     forgotten: u64,
     /// The first 100 changes, like the lines of a diff from `latest` to `at`.
     #[schemars(with = "Vec<Value>")]

@@ -104,7 +104,7 @@ pub(crate) struct Undone {
     unknown: u64,
     /// Writes of the period have been removed, so there may be wrong keys that no line names.
     lacks_writes: bool,
-    /// The number of keys that a live undo has left: `busy`, `in-transaction` or `scattered`.
+    /// The number of keys that are left for another run: `busy`, `in-transaction` or `scattered`.
     remaining: u64,
     /// The fields that every write changes and no rule names: probably versions, times or sums.
     always_changed: Vec<String>,

@@ -16,7 +16,8 @@ use crate::rebuilds::{Rebuild, Step};
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Period {
-    /// The cut after which the period begins: a time, an age, or offsets.
+    /// The cut after which the period begins: a time, an age, or offsets. A cut before the window
+    /// stands for the window's start.
     from: String,
     /// The cut at which it ends. The default is `latest`.
     to: Option<String>,

@@ -81,6 +81,29 @@ fn undos_of_a_sum_between_other_writes_end_in_the_total_of_the_good_ones() {
 }
 
 #[test]
+fn a_sum_whose_conflict_was_overwritten_gets_the_good_writes_back() {
+    let history = "{'n':100}|!{'n':70}|{'n':75}|{'n':100}^1,?|{'n':101}";
+    let value = corrected(history, &rules("n", "", ""));
+    assert_eq!(value.as_deref(), Some("{'n':106}"));
+}
+
+#[test]
+fn the_sum_of_a_stale_write_is_a_conflict_until_it_is_overwritten() {
+    let rules = rules("n", "", "");
+    let stale = "{'a':5,'n':100}|!{'a':0,'n':70}|{'a':5,'n':100}^1|{'a':0,'n':75}|{'a':0,'n':76}";
+    let conflicts = vec![".a".to_owned(), ".n".to_owned()];
+    assert_eq!(
+        undo_with(stale, &[], Side::Later, &rules),
+        (None, conflicts)
+    );
+    let (value, _) = undo_with(stale, &[], Side::Earlier, &rules);
+    assert_eq!(value.as_deref(), Some("{'a':5,'n':106}"));
+    let repaired = format!("{stale}|{{'a':5,'n':106}}^1|{{'a':5,'n':107}}");
+    let again = undo_with(&repaired, &[], Side::Earlier, &rules);
+    assert_eq!(again, (None, vec![]));
+}
+
+#[test]
 fn a_version_is_raised_and_an_ignored_field_stays() {
     let rules = rules("", "v", "at");
     for (history, expected) in [

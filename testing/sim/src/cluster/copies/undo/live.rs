@@ -1,5 +1,5 @@
-//! A live undo with sums, in a cluster with ACLs. Some keys are written without a pause, others have
-//! open transactions, the undo is interrupted, and leaders are killed.
+//! A live undo with sums, in a cluster with ACLs. Some keys are written without a pause, others
+//! have open transactions, the undo is interrupted, and leaders are killed.
 
 mod ledger;
 mod shop;
@@ -175,7 +175,7 @@ fn plan(undo: &Undo) -> Outcome<Report> {
 }
 
 /// Applies the undo, and returns the keys that it lists as not corrected. With `stops_after`, it is
-/// interrupted when the topic's writers have seen a correction and it has made this many more steps.
+/// interrupted this many steps after the topic's writers have seen a correction.
 fn apply(
     script: &Script,
     undo: &Undo,
