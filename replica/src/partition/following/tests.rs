@@ -9,6 +9,7 @@ use ottla_config::{Config, TopicConfig};
 use ottla_controller::record::{BrokerEpoch, PartitionEpoch};
 use ottla_protocol::batch::{BatchBuilder, RecordBatchView};
 use ottla_protocol::types::{BrokerId, ProducerId, TopicId};
+use ottla_protocol::writers::{Writer, WriterRun};
 use ottla_storage::disk::MemoryDisk;
 use ottla_storage::log::{Log, LogConfig};
 
@@ -317,6 +318,32 @@ fn record(offset: i64, timestamp: i64) -> RecordBatch {
     let mut batch = batch.build().unwrap();
     batch.stamp(Offset(offset), LeaderEpoch(1));
     batch
+}
+
+#[test]
+fn the_writers_of_a_backlog_are_written_at_once() {
+    for (now_ms, is_written) in [(100, false), (60_000, true)] {
+        let follower = replica(2);
+        let (from, end) = (Offset(0), Offset(1));
+        let writer = Writer::new("User:ann", "job").unwrap();
+        let time_ms = 1;
+        let leader = LeaderOffsets {
+            high_watermark: end,
+            log_start_offset: from,
+            append_metadata: Some(AppendTimeMetadata {
+                spans: vec![Span { from, end, time_ms }],
+                writers: vec![WriterRun { from, end, writer }],
+                ..AppendTimeMetadata::default()
+            }),
+            removals: None,
+        };
+        let now = Instant::now();
+        let batches = vec![record(0, 1)];
+        follower
+            .append_as_follower(LeaderEpoch(1), batches, leader, Times { now, now_ms })
+            .unwrap();
+        assert_eq!(!follower.timeline().unwrap().has_unwritten(), is_written);
+    }
 }
 
 /// Replicates batches without append-time metadata, as a leader of an earlier release sends them.
