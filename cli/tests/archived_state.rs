@@ -10,7 +10,8 @@ use ottla_testkit::dev::Broker;
 
 use crate::OTTLA;
 
-/// Shell helpers. `compacted` writes until the log cleaner has moved the window.
+/// Shell helpers. `compacted` writes until the log cleaner has moved the window. `answers` omits
+/// the writers, which no archive has.
 const VERBS: &str = r#"set -Eeo pipefail; shopt -s inherit_errexit
 trap 'echo "failed: $BASH_COMMAND" >&2' ERR
 put() { ottla produce -K = -Z "$@"; }
@@ -24,7 +25,7 @@ says() {
     [ $code = $1 ] && grep -qzE -- "$2" said || is "$code $(<said)" "$*"
 }
 answers() { for verb in "dump $1" "digest $1" "get $1 a" "history $1 a"; do
-    ottla state $verb -o ndjson "${@:2}"
+    ottla state $verb -o ndjson "${@:2}" | jq -c 'del(.user, .client_id)'
 done; }
 compacted() {
     await "put $1 a=late b= ; ottla state window $1 -o ndjson | jq -e '.from != \"$2\"'"

@@ -94,6 +94,11 @@ fn all_windows_of_a_key_are_erased() {
     sh.ends(8, &format!("{forget} 4711 --check"));
     sh.tells(0, &format!("{forget} 4711 --yes"), "wrote 2 tombstones");
     sh.run(&format!("await '{forget} 4711 --check'"));
+    sh.tells(
+        0,
+        &format!("{forget} 4711 --check"),
+        "tombstones contain the key",
+    );
     sh.prints("dump t --key-format bytes", &format!("{others}=secret"));
 }
 

@@ -50,6 +50,7 @@ pages! {
     operate_security_users: "docs/operate/security/users.md" with_broker;
     operate_troubleshooting: "docs/operate/troubleshooting.md" with_broker;
     reference_columns: "docs/reference/columns.md" with_broker;
+    reference_formats: "docs/reference/formats.md" with_broker;
     reference_state: "docs/reference/state.md" with_broker;
     start_from_kafka: "docs/start/from-kafka.md" with_broker;
     start_local_cluster: "docs/start/local-cluster.md" without_broker;

@@ -159,12 +159,44 @@ fn a_sum_is_never_corrected_twice() {
     sh.tells(0, &format!("{undo} --from 0:1"), "nothing to undo");
     sh.tells(7, &format!("{undo} --from 0:9"), "an earlier undo may have");
     sh.prints("dump t", "k=105");
-    // Only the last 32 corrections are followed.
+    // The replay of other fields follows only the last 32 corrections.
     sh.run(&format!(
         "for n in $(seq 0 2 68); do put t -X client.id=job k=0; {undo} --from 0:$((1503 + n)); done"
     ));
-    sh.tells(7, &format!("{undo} --from 0:1503"), "1 key unknown");
+    sh.tells(0, &format!("{undo} --from 0:1503"), "nothing to undo");
     sh.prints("dump t", "k=105");
+}
+
+#[test]
+fn a_sum_is_right_after_undos_with_other_rules_and_periods() {
+    require!(JQ);
+    let sh = Shell::new();
+    let verbs = r#"write() { put $t -X client.id=$1 k="{\"a\":$2,\"n\":$3}"; }
+        undo() { ottla state undo $t --live -y --by-client "$@" >&2 || [ $? = 7 ]; }"#;
+    for (topic, steps, expected) in [
+        (
+            "twice",
+            "write job 5 70; write shop 5 75; undo job --from 0:1 --sum n
+            write other 0 105; undo other --from 0:1",
+            r#"k={"a":5,"n":105}"#,
+        ),
+        (
+            "never",
+            "write job 0 70; write other 0 60; undo job --from 0:1; undo other --from 0:2 --sum n",
+            r#"k={"a":5,"n":100}"#,
+        ),
+        (
+            "version",
+            "write job 6 70; undo job --from 0:1 --sum n; write shop 6 105",
+            r#"k={"a":5,"n":105}"#,
+        ),
+    ] {
+        let script = format!(
+            "t={topic}; {verbs}; create $t -p 1 {WINDOW}; write shop 5 100; {steps}
+            undo job --from 0:1 --sum n --conflicts earlier; dump $t"
+        );
+        sh.prints(&script, expected);
+    }
 }
 
 #[test]

@@ -34,7 +34,7 @@ as admin topic create t -p 1 -c ottla.state.window.ms=1h
 as admin acl create ann write --topic t
 as admin acl create bob read,write --topic t
 as ann produce t -k k 1 -X client.id=billing
-http /api/v1/topics/t/records --json '{"key":"k","value":"2"}'
+http /produce/t --json '{"key":"k","value":"2"}'
 expected='User:ann,billing User:bob,ottla-http'
 [ "$(writers)" = "$expected" ]
 start
@@ -45,4 +45,4 @@ if as ann state writers t --from 0:0; then false; fi
 http '/state/t/writers?from=0:0' | grep User:ann
 if http '/state/t/writers?from=0:0' -u ann:ann-secret; then false; fi
 # The lines of a history can be produced again.
-http /api/v1/topics/t/records --json "$(http /state/t/keys/k/history | head -n 1)"
+http /produce/t --json "$(http /state/t/keys/k/history | head -n 1)"

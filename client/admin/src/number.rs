@@ -7,7 +7,7 @@ use std::cmp::Ordering;
 const PLACES_MAX: i64 = 1_000;
 
 /// The number `digits` × 10^`exponent`.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Number {
     is_negative: bool,
     /// The digits, from 0 to 9, without leading zeros. Zero has none.

@@ -135,6 +135,7 @@ impl Finding {
         is_transactional: bool,
     ) {
         let own_headers = [FORGET_HEADER, Part::Key.header()].map(str::as_bytes);
+        self.observations.deleted.extend(search.with_window(key));
         for index in search.encodings(key) {
             if !is_transactional && record.headers().any(|it| it.0 == FORGET_HEADER.as_bytes()) {
                 raise(&mut self.tombstones, *index, record.offset.0);

@@ -127,7 +127,14 @@ fn cells(line: &str) -> Vec<String> {
 
 fn ids_without_window(key: &[u8]) -> Vec<String> {
     if let Some(text) = as_text(key).map(trimmed) {
-        return fields(text).unwrap_or_else(|| vec![normalized(text)]);
+        let whole = || {
+            [text]
+                .into_iter()
+                .chain(in_text_window(text))
+                .map(normalized)
+                .collect()
+        };
+        return fields(text).unwrap_or_else(whole);
     }
     let ids = [
         key.try_into().map(|it| i64::from_be_bytes(it).to_string()),
@@ -136,6 +143,15 @@ fn ids_without_window(key: &[u8]) -> Vec<String> {
         key.try_into().map(|it| Uuid::from_bytes(it).to_string()),
     ];
     ids.into_iter().flatten().chain(as_float(key)).collect()
+}
+
+/// Returns the key in the text of a windowed key, `[KEY@START/END]`.
+fn in_text_window(text: &str) -> Option<&str> {
+    let (key, window) = text
+        .strip_prefix('[')?
+        .strip_suffix(']')?
+        .rsplit_once('@')?;
+    window.split_once('/')?.0.parse::<i64>().ok().map(|_| key)
 }
 
 fn as_text(key: &[u8]) -> Option<&str> {
@@ -223,6 +239,7 @@ mod tests {
                 (envelope.into(), KeyForm::Json),
                 (format!("Struct{{id={id}}}").into(), KeyForm::Struct),
                 (format!("{id}\r").into(), KeyForm::PaddedText),
+                (format!("[{id}@0/60000]").into(), KeyForm::Text),
                 ([text.as_bytes(), &time].concat(), KeyForm::Binary),
                 ([long, time, time].concat(), KeyForm::Binary),
             ] {

@@ -8,6 +8,7 @@ mod constant_changes;
 mod gaps;
 mod history;
 mod key_ranges;
+mod ledger;
 mod live;
 mod live_keys;
 mod merge;

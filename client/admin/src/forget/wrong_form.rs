@@ -19,6 +19,10 @@ pub(super) fn check(
 ) -> Result<(), Error> {
     let typed = quoted(key.typed.as_bytes());
     let error = |what| Error::new(Reason::WrongKeyForm, ErrorKind::InvalidInput, what);
+    if seen.windows.iter().any(|(of, _)| *of == number) && key.schema_ids.is_some() {
+        let what = format!("topic \"{topic}\" has the key {typed} with a window of Kafka Streams");
+        return Err(error(what).hint("add --windowed for all windows of the key"));
+    }
     if let Some(stored) = seen.other_spellings.get(&number) {
         let what = format!("topic \"{topic}\" seems to have the key {typed} in another form");
         return Err(error(what)
@@ -138,5 +142,8 @@ fn how_to_name(stored: &[u8], key: &Key) -> String {
 
 /// Whether the bytes are a key of one of the standard serializers.
 fn is_simple(bytes: &[u8]) -> bool {
-    KeyForm::of(bytes) != KeyForm::Binary
+    !matches!(
+        KeyForm::of(bytes),
+        KeyForm::Binary | KeyForm::Schema | KeyForm::TwoBytes
+    )
 }

@@ -4,7 +4,7 @@
 //! correction itself, only the change that they do not explain is left: that of writes before the
 //! period, and of overwritten conflicts.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use ottla_protocol::record::Record;
@@ -13,6 +13,7 @@ use ottla_state::topic::RecordPosition;
 use serde::{Deserialize, Serialize};
 
 use super::choice::{FieldPath, UNDO_HEADER};
+use super::ledger::{self, Balance, Named, Step};
 use super::replay::{Replay, Skipped, Value};
 use crate::fields::DEPTH_MAX;
 use crate::version::Version;
@@ -209,16 +210,16 @@ type Skips<'a> = BTreeMap<RecordPosition, Vec<&'a FieldPath>>;
 
 struct History<'a> {
     writes: &'a [Write],
-    /// The corrections that are followed, by the indexes of their writes.
-    corrections: BTreeMap<usize, Followed>,
-    /// The writes that a correction may have undone, although no followed one names them.
-    doubtful: BTreeSet<(i32, i64)>,
+    /// By the index of its write, what each correction has undone, and the result of that.
+    corrections: BTreeMap<usize, (Undone, Value)>,
 }
 
-struct Followed {
+/// What a correction has undone, by the index of its write.
+struct Found {
+    at: usize,
     undone: Undone,
-    /// The results of leaving out the writes that it names, for each side of a conflict.
-    results: [Value; 2],
+    /// The chosen writes that it may have undone without naming them.
+    doubtful: Vec<(i32, i64)>,
 }
 
 /// Replays all records of a key, and tells `visit` how much of each is left out.
@@ -228,9 +229,10 @@ pub(super) fn replay(
     sums: &[FieldPath],
     visit: impl FnMut(&Write, Skipped),
 ) -> Replay {
-    let history = History::of(writes);
+    let found = corrections(writes);
+    let history = History::of(writes, &found);
     let mut sums = sums.to_vec();
-    for path in history.corrections.values().flat_map(|it| &it.undone.sums) {
+    for path in found.iter().flat_map(|it| &it.undone.sums) {
         if !sums.contains(path) && sums.len() < NAMED_FIELDS_MAX {
             sums.push(path.clone());
         }
@@ -239,8 +241,14 @@ pub(super) fn replay(
     let chosen = Skips::from_iter(chosen.map(|it| (it.version.position(), Vec::from_iter(fields))));
     let mut skips = history.with_undone(chosen.clone());
     let mut replay = history.run(writes.len(), &skips, &sums, visit);
-    let is_doubtful = |it: &RecordPosition| history.doubtful.contains(&(it.partition, it.offset));
-    replay.has_doubtful_sums = chosen.keys().any(is_doubtful);
+    let is_undone = |sum: &&FieldPath| !found.is_empty() && covers(fields, sum);
+    for sum in sums.iter().filter(is_undone) {
+        match ledger::balance(&steps(writes, &found, sum), sum, &sums) {
+            Some(Balance::Known(amounts)) => replay.set_sum(sum, amounts),
+            Some(Balance::Unknown) => replay.has_doubtful_sums = true,
+            None => {}
+        }
+    }
     skips.retain(|position, named| {
         let Some(own) = chosen.get(position) else {
             return true;
@@ -252,6 +260,53 @@ pub(super) fn replay(
         replay.ignore_conflicts_of(&history.run(writes.len(), &skips, &sums, |_, _| {}));
     }
     replay
+}
+
+fn corrections(writes: &[Write]) -> Vec<Found> {
+    let found = |(at, write): (usize, &Write)| {
+        let mut undone = Undone::of(&write.version)?;
+        let doubtful = undone.complete(&writes[..at]);
+        Some(Found {
+            at,
+            undone,
+            doubtful,
+        })
+    };
+    writes.iter().enumerate().filter_map(found).collect()
+}
+
+/// Whether an undo of these `fields`, where none means all, changes the sum.
+fn covers(fields: &[FieldPath], sum: &FieldPath) -> bool {
+    fields.is_empty() || fields.iter().any(|field| sum.is_in(field))
+}
+
+fn steps<'a>(writes: &'a [Write], found: &[Found], sum: &FieldPath) -> Vec<Step<'a>> {
+    let mut steps = Vec::from_iter(writes.iter().map(|write| Step {
+        value: &write.version.json,
+        is_initial: write.role == Role::Initial,
+        is_chosen: write.role == Role::Chosen,
+        correction: None,
+    }));
+    let later = (0..).zip(writes).filter(|(_, it)| it.role != Role::Initial);
+    let indexes = BTreeMap::from_iter(later.map(|(at, write)| (write.place(), at)));
+    let index = |place| indexes.get(place).copied();
+    for Found {
+        at,
+        undone,
+        doubtful,
+    } in found
+    {
+        let mut named = Vec::from_iter(undone.records.iter().filter_map(index));
+        named.sort_unstable();
+        steps[*at].correction = Some(Named {
+            has_earlier: named.len() < undone.records.len(),
+            writes: named,
+            doubtful: doubtful.iter().filter_map(index).collect(),
+            covers_field: covers(&undone.fields, sum),
+            knows_sum: undone.sums.contains(sum),
+        });
+    }
+    steps
 }
 
 fn add_skips<'a>(skips: &mut Skips<'a>, undone: &'a Undone) {
@@ -267,37 +322,25 @@ fn add_skips<'a>(skips: &mut Skips<'a>, undone: &'a Undone) {
 }
 
 impl<'a> History<'a> {
-    fn of(writes: &'a [Write]) -> History<'a> {
-        let all = writes.iter().enumerate();
-        let named = Vec::from_iter(all.filter_map(|(at, it)| Some((at, Undone::of(&it.version)?))));
+    fn of(writes: &'a [Write], found: &[Found]) -> History<'a> {
         let mut history = History {
             writes,
             corrections: BTreeMap::new(),
-            doubtful: BTreeSet::new(),
         };
-        let older = named.len().saturating_sub(CORRECTIONS_MAX);
-        for (number, (at, mut undone)) in named.into_iter().enumerate() {
-            history.doubtful.extend(undone.complete(&writes[..at]));
-            if number < older {
-                history.doubtful.extend(undone.records);
-                continue;
-            }
-            // This correction makes up for whatever the earlier ones have done with these writes.
-            for place in &undone.records {
-                history.doubtful.remove(place);
-            }
+        for Found { at, undone, .. } in &found[found.len().saturating_sub(CORRECTIONS_MAX)..] {
             let mut skips = Skips::new();
-            add_skips(&mut skips, &undone);
-            let replay = history.run(at, &history.with_undone(skips), &undone.sums, |_, _| {});
-            let results = replay.into_results();
-            history.corrections.insert(at, Followed { undone, results });
+            add_skips(&mut skips, undone);
+            let replay = history.run(*at, &history.with_undone(skips), &undone.sums, |_, _| {});
+            history
+                .corrections
+                .insert(*at, (undone.clone(), replay.later));
         }
         history
     }
 
     /// Adds the writes that the corrections name. A correction that is undone itself names none.
     fn with_undone<'s>(&'s self, mut skips: Skips<'s>) -> Skips<'s> {
-        for (at, Followed { undone, .. }) in self.corrections.iter().rev() {
+        for (at, (undone, _)) in self.corrections.iter().rev() {
             if !skips.contains_key(&self.writes[*at].version.position()) {
                 add_skips(&mut skips, undone);
             }
@@ -316,10 +359,8 @@ impl<'a> History<'a> {
         for (at, write) in self.writes[..end].iter().enumerate() {
             let fields = skips.get(&write.version.position());
             let skipped = match self.corrections.get(&at) {
-                Some(Followed { undone, results })
-                    if fields.is_none() && write.role != Role::Initial =>
-                {
-                    replay.add_correction(results, &undone.sums, Rc::clone(&write.version))
+                Some((_, result)) if fields.is_none() && write.role != Role::Initial => {
+                    replay.add_correction(result, Rc::clone(&write.version))
                 }
                 _ => write.add_to(&mut replay, fields.map(Vec::as_slice)),
             };

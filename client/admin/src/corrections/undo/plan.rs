@@ -124,8 +124,8 @@ impl Passes<'_> {
             plan.correction = (slot.replay).finish(undo.side, fields, &undo.rules, topic, codec);
             let is_sum =
                 |it: &FieldChange| slot.replay.sums().iter().any(|sum| sum.contains(&it.field));
-            if (slot.may_build_on_aborted || slot.replay.has_doubtful_sums)
-                && plan.correction.changes.iter().any(is_sum)
+            if slot.replay.has_doubtful_sums
+                || slot.may_build_on_aborted && plan.correction.changes.iter().any(is_sum)
             {
                 plan.correction = Correction::default();
                 plan.notes.has_doubtful_sum = true;

@@ -5,7 +5,6 @@
 //! the fields that are conflicts.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -16,10 +15,12 @@ use ottla_protocol::schema_id::Part;
 
 use super::change_event;
 use super::choice::FieldPath;
+use super::ledger::amount_of;
 use super::merge::{Side, merge, without_change};
-use super::rules::{Fit, Rules, field, with_field, with_sums};
+use super::rules::{Fit, Rules, field, number, total, with_field, with_sums};
 use crate::forget::is_erasure;
 use crate::json::{Object, differences, is_same};
+use crate::number::Number;
 use crate::version::Version;
 
 pub(super) type Value = Option<Bytes>;
@@ -103,8 +104,6 @@ pub(super) struct Replay {
     has_met_schema: bool,
     /// The last record with a value, or with a change event.
     last_present: Option<Rc<Version>>,
-    /// If the last record is a correction, this is the value before it.
-    replaced: Option<Value>,
     sums: Option<Rc<[FieldPath]>>,
     /// What the chosen writes have added may have been subtracted already.
     pub(super) has_doubtful_sums: bool,
@@ -178,7 +177,6 @@ impl Replay {
     }
 
     fn set_last(&mut self, version: Rc<Version>) {
-        self.replaced = None;
         if version.entry.record.value.is_some() {
             self.last_present = Some(Rc::clone(&version));
         }
@@ -208,72 +206,36 @@ impl Replay {
         self.add_change(&old, version, chosen)
     }
 
-    /// Returns the results for [`Side::Later`] and for [`Side::Earlier`].
-    pub(super) fn into_results(self) -> [Value; 2] {
-        [self.later, self.earlier]
-    }
-
-    /// Adds the record of an earlier undo, as far as it differs from the result of leaving out the
-    /// writes that it names. That undo has had `its_sums`, and these [`Replay::into_results`].
-    pub(super) fn add_correction(
-        &mut self,
-        [later, earlier]: &[Value; 2],
-        its_sums: &[FieldPath],
-        version: Rc<Version>,
-    ) -> Skipped {
-        let mut result = later.clone();
-        for path in self.sums.clone().iter().flat_map(|sums| sums.iter()) {
-            let Some(written) = field(&version.json, path) else {
-                continue;
-            };
-            if Some(written) != field(earlier, path) || Some(written) == field(later, path) {
-                continue;
-            }
-            // The undo has overwritten a conflict in this sum.
-            if !its_sums.contains(path) {
-                // It has thereby dropped good writes, which this replay keeps.
-                result = with_field(&result, path, written.to_vec());
-            } else if let Some(sum) = field(&self.later, path) {
-                self.earlier = with_field(&self.earlier, path, sum.to_vec());
-            }
-        }
-        let replaced = self.last.as_ref().map(|last| last.json.clone());
-        let mut skipped = Skipped::All;
+    /// Adds the record of an earlier undo, as far as it differs from the `result` of leaving out
+    /// the writes that it names.
+    pub(super) fn add_correction(&mut self, result: &Value, version: Rc<Version>) -> Skipped {
         if is_same(result.as_deref(), version.json.as_deref(), 0) {
             // A key in several partitions has the same correction in each.
-            if let Some(replaced) = replaced.clone().filter(|it| *it != version.json) {
-                self.last_corrected = Some([replaced, self.later.clone()]);
+            if let Some(last) = self.last.as_ref().filter(|it| it.json != version.json) {
+                self.last_corrected = Some([last.json.clone(), self.later.clone()]);
             }
             self.set_last(version);
-        } else {
-            self.replaced = None;
-            skipped = self.add_change(&result, version, None);
+            return Skipped::All;
         }
-        self.replaced = replaced;
-        skipped
+        self.add_change(result, version, None)
     }
 
-    /// Returns the value that a write was based on. That is the one before the correction `old`, if
-    /// the write brings back a field that the correction has changed. Sums are no evidence.
-    fn basis_of(&self, old: &Value, new: &Value) -> Value {
-        let Some(replaced) = self.replaced.as_ref().filter(|_| !self.sums().is_empty()) else {
-            return old.clone();
-        };
-        let mut faulty = BTreeMap::new();
-        differences(
-            [old.as_deref(), replaced.as_deref()],
-            &mut |path, [_, value]| {
-                faulty.insert(path.to_owned(), value.map(Vec::from));
-            },
-        );
-        let mut is_stale = false;
-        differences([old.as_deref(), new.as_deref()], &mut |path, [_, value]| {
-            is_stale |= faulty
-                .get(path)
-                .is_some_and(|it| is_same(it.as_deref(), value, 1))
-                && !self.sums().iter().any(|sum| sum.contains(path));
-        });
-        if is_stale { replaced } else { old }.clone()
+    /// Gives a sum these amounts for [`Side::Later`] and for [`Side::Earlier`].
+    pub(super) fn set_sum(&mut self, path: &FieldPath, amounts: [Number; 2]) {
+        let last = self.last_value().clone();
+        for (result, amount) in [&mut self.later, &mut self.earlier]
+            .into_iter()
+            .zip(amounts)
+        {
+            let is_right = amount_of(result, path).is_some_and(|it| it.compare(&amount).is_eq());
+            if result.is_none() || is_right {
+                continue;
+            }
+            let like = field(&last, path).unwrap_or_default();
+            if let Some(json) = total([Some(amount)], like) {
+                *result = with_field(result, path, json);
+            }
+        }
     }
 
     fn add_change(
@@ -319,9 +281,7 @@ impl Replay {
             let [later, earlier] = [[old, &new, &self.later], [old, &new, &self.earlier]];
             let result = merged(later, Side::Later).or_else(|| new.clone());
             let later = with_sums(later, result, self.sums());
-            // The sums of a stale write have lost their correction, which makes them conflicts.
-            let terms = [&self.basis_of(old, &new), &new, &self.earlier];
-            self.earlier = with_sums(terms, merged(earlier, Side::Earlier), self.sums());
+            self.earlier = with_sums(earlier, merged(earlier, Side::Earlier), self.sums());
             self.later = later;
             self.last_kept = Some(Rc::clone(&version));
             if self.earlier == version.json {
@@ -363,8 +323,9 @@ impl Replay {
         }
         // A sum may return to its faulty value by chance.
         for path in self.sums() {
-            let sum = field(&self.later, path);
-            if let Some(sum) = sum.filter(|_| sum == field(&self.earlier, path)) {
+            let [later, sum] = [&self.later, &self.earlier].map(|it| field(it, path));
+            let are_numbers = [later, sum].iter().all(|it| it.and_then(number).is_some());
+            if let Some(sum) = sum.filter(|_| sum == later || are_numbers) {
                 earlier = with_field(&earlier, path, sum.to_vec());
             }
         }

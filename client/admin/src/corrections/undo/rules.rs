@@ -161,14 +161,14 @@ pub(super) fn with_field(value: &Value, path: &FieldPath, new: Vec<u8>) -> Value
 }
 
 /// A string that contains only a number counts too, as Protobuf's 64-bit integers need.
-fn number(json: &[u8]) -> Option<Number> {
+pub(super) fn number(json: &[u8]) -> Option<Number> {
     let text = str::from_utf8(json.trim_ascii()).ok()?;
     let unquoted = text.strip_prefix('"').and_then(|it| it.strip_suffix('"'));
     Number::parse(unquoted.unwrap_or(text))
 }
 
 /// Returns the sum of the terms, as a string if `like` is one.
-fn total<const N: usize>(terms: [Option<Number>; N], like: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn total<const N: usize>(terms: [Option<Number>; N], like: &[u8]) -> Option<Vec<u8>> {
     let mut sum = Sum::default();
     for term in terms {
         sum.add(&term?).ok()?;
