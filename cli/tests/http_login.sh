@@ -92,7 +92,8 @@ HTTPS=$SCHEMAS is 403 - /subjects/salaries-value/versions -H "$(bearer 3600)"
 while read -r method path; do
     is 403 reader "$path" -X "$method"
 done < <(grep -E 'salaries|/api/v1|groups/1$' <<<"$routes" |
-    grep -vE '^PATCH|/(produce|consume|queues)/|diff|writers|session|/(revert|undo|trim|partitions|time)$')
+    grep -vE '^PATCH|/(produce|consume|queues)/|diff|session' |
+    grep -vE '/(revert|undo|writers|trim|partitions|time)$')
 is 403 reader /state/salaries/undo -d '{"from": "0:0", "to": "0:1"}'
 is 403 reader /produce/salaries/plan -d '{"key": "k", "value": "v"}'
 is 403 reader /state/salaries/revert -d '{"at": "0:0"}'

@@ -186,6 +186,12 @@ fn a_sum_is_right_after_undos_with_other_rules_and_periods() {
             r#"k={"a":5,"n":100}"#,
         ),
         (
+            "thrice",
+            "write job 5 70; undo job --from 0:1 --sum n
+            for n in 2 3; do ottla state undo $t --from 0:$n --to latest --sum n -y >&2; done",
+            r#"k={"a":5,"n":100}"#,
+        ),
+        (
             "version",
             "write job 6 70; undo job --from 0:1 --sum n; write shop 6 105",
             r#"k={"a":5,"n":105}"#,

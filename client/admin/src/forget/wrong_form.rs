@@ -41,6 +41,7 @@ pub(super) fn check(
     if key.schema_ids.is_none()
         || seen.deleted.contains(&number)
         || seen.forms.contains_key(&KeyForm::Schema)
+        || key.form == KeyForm::Schema && seen.forms.values().any(|it| may_have_schema(it))
     {
         return Ok(());
     }
@@ -73,6 +74,11 @@ pub(super) fn check(
         }
         _ => Ok(()),
     }
+}
+
+/// A key of eight bytes may be a long, or a short key with a schema.
+fn may_have_schema(stored: &[u8]) -> bool {
+    matches!(SchemaId::split(stored), Some((SchemaId::Number(1..), _)))
 }
 
 /// Whether the text is like `1.23457E+15`, which a spreadsheet makes of a long number.
@@ -115,10 +121,9 @@ fn how_to_name(stored: &[u8], key: &Key) -> String {
         let how = how_to_name(inner, key);
         return format!("{how}, and add --windowed for all windows of a key of Kafka Streams");
     }
-    let may_have_schema = matches!(SchemaId::split(stored), Some((SchemaId::Number(1..), _)));
     let text = String::from_utf8_lossy(stored);
     match binary(stored) {
-        Some((format, text)) if may_have_schema => {
+        Some((format, text)) if may_have_schema(stored) => {
             format!("use {text} with --key-format {format}, or --key-schema if it has a schema")
         }
         Some((format, text)) => format!("use {text} with --key-format {format}"),

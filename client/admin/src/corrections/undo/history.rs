@@ -14,7 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use super::choice::{FieldPath, UNDO_HEADER};
 use super::ledger::{self, Balance, Named, Step};
-use super::replay::{Replay, Skipped, Value};
+use super::merge::Side;
+use super::replay::{Replay, Skipped, Value, merged};
 use crate::fields::DEPTH_MAX;
 use crate::version::Version;
 
@@ -328,14 +329,32 @@ impl<'a> History<'a> {
             corrections: BTreeMap::new(),
         };
         for Found { at, undone, .. } in &found[found.len().saturating_sub(CORRECTIONS_MAX)..] {
-            let mut skips = Skips::new();
-            add_skips(&mut skips, undone);
-            let replay = history.run(*at, &history.with_undone(skips), &undone.sums, |_, _| {});
-            history
-                .corrections
-                .insert(*at, (undone.clone(), replay.later));
+            let result = history.result_of(*at, undone);
+            history.corrections.insert(*at, (undone.clone(), result));
         }
         history
+    }
+
+    /// Returns the result of leaving out the writes that a correction names.
+    fn result_of(&self, at: usize, undone: &Undone) -> Value {
+        let mut own = Skips::new();
+        add_skips(&mut own, undone);
+        let mut skips = self.with_undone(own.clone());
+        let run = |skips: &Skips<'_>| self.run(at, skips, &undone.sums, |_, _| {}).later;
+        let result = run(&skips);
+        // Its period may have begun after writes that other corrections name. A value that those
+        // writes explain is no change of its own.
+        let writes = self.writes.iter().map(|it| it.version.position());
+        let mut has_earlier = false;
+        for position in writes.take(at).take_while(|it| !own.contains_key(it)) {
+            has_earlier |= skips.remove(&position).is_some();
+        }
+        if !has_earlier {
+            return result;
+        }
+        let written = &self.writes[at].version.json;
+        let changed = merged([&run(&skips), written, &result], Side::Later);
+        merged([&changed, &result, written], Side::Later)
     }
 
     /// Adds the writes that the corrections name. A correction that is undone itself names none.

@@ -102,8 +102,8 @@ pub(super) fn balance(steps: &[Step<'_>], path: &FieldPath, sums: &[FieldPath]) 
     if chosen.iter().any(|at| ledger.doubtful.contains(at)) {
         return Some(Balance::Unknown);
     }
-    let taken = ledger.take(&chosen)?;
-    let later = total([&last, &total(taken.iter().map(|it| &it.1))?.negated()])?;
+    let (_, taken) = ledger.take(&chosen)?;
+    let later = total([&last, &taken.negated()])?;
     let is_for_chosen = |stale: usize| {
         let named = steps[stale - 1].correction.iter().flat_map(|it| &it.writes);
         named.into_iter().any(|at| steps[*at].is_chosen)
@@ -117,17 +117,23 @@ pub(super) fn balance(steps: &[Step<'_>], path: &FieldPath, sums: &[FieldPath]) 
 }
 
 impl Ledger {
-    /// Takes all that remains of these writes. To take a correction gives back what that has taken.
-    fn take(&mut self, writes: &[usize]) -> Option<Taken> {
-        let mut taken = Taken::new();
+    /// Takes all that remains of these writes, and returns that total too. To take a correction
+    /// gives back what that has taken.
+    fn take(&mut self, writes: &[usize]) -> Option<(Taken, Number)> {
+        let (mut taken, mut sum) = (Taken::new(), total([])?);
         for &at in writes.iter().rev() {
             self.lost.remove(&at);
-            taken.extend(self.remaining.remove(&at).map(|amount| (at, amount)));
-            for (earlier, amount) in self.taken_by.remove(&at).unwrap_or_default() {
+            let Some(amount) = self.remaining.remove(&at).filter(|it| !is_zero(it)) else {
+                continue;
+            };
+            sum = total([&sum, &amount])?;
+            taken.push((at, amount));
+            for (earlier, amount) in self.taken_by.get(&at).cloned().unwrap_or_default() {
                 self.add(earlier, &amount)?;
+                taken.push((earlier, amount.negated()));
             }
         }
-        Some(taken)
+        Some((taken, sum))
     }
 
     fn add(&mut self, at: usize, amount: &Number) -> Option<()> {
@@ -144,8 +150,8 @@ impl Ledger {
             return Some(());
         }
         self.doubtful.extend(&named.doubtful);
-        let mut taken = self.take(&named.writes)?;
-        let rest = total(taken.iter().map(|it| &it.1).chain([change]))?;
+        let (mut taken, sum) = self.take(&named.writes)?;
+        let rest = total([&sum, change])?;
         if named.knows_sum {
             // It has overwritten the conflicts of stale writes.
             if !is_zero(&rest)
@@ -155,9 +161,8 @@ impl Ledger {
             }
         } else if !is_zero(&rest) {
             // It has put an earlier value back, and has thereby also dropped good writes.
-            match taken.iter().position(|it| !is_zero(&it.1)) {
-                Some(only) if count == 1 && !named.has_earlier => {
-                    let write = taken[only].0;
+            match taken.first() {
+                Some(&(write, _)) if count == 1 && !named.has_earlier => {
                     self.add(write, &rest)?;
                     taken.push((write, rest.negated()));
                 }
@@ -195,4 +200,71 @@ fn is_stale(steps: &[Step<'_>], sums: &[FieldPath]) -> bool {
             && is_next(both) != Some(true);
     });
     is_stale
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng as _, SeedableRng as _};
+
+    use super::*;
+
+    /// A sum, and for a correction the writes that it names and whether its undo knew the sum.
+    type Record = (i64, Option<(Vec<usize>, bool)>);
+
+    /// Returns the sum without the `chosen` records, for a period that begins after `start`.
+    fn undone(records: &[Record], start: usize, chosen: &[usize]) -> i64 {
+        let values = Vec::from_iter(records.iter().map(|it| Some(it.0.to_string().into())));
+        let step = |at: usize| Step {
+            value: &values[at],
+            is_initial: at == start,
+            is_chosen: chosen.contains(&at),
+            correction: records[at].1.as_ref().map(|(named, knows_sum)| Named {
+                writes: Vec::from_iter(
+                    named
+                        .iter()
+                        .filter_map(|it| it.checked_sub(start + 1))
+                        .map(|it| it + 1),
+                ),
+                doubtful: Vec::new(),
+                has_earlier: named.iter().any(|it| *it <= start),
+                covers_field: true,
+                knows_sum: *knows_sum,
+            }),
+        };
+        let steps = Vec::from_iter((start..records.len()).map(step));
+        let path = "value".parse().expect("it is a path");
+        let Some(Balance::Known([later, _])) = balance(&steps, &path, &[]) else {
+            panic!("the sum is unknown: {records:?}");
+        };
+        let mut sum = Sum::default();
+        sum.add(&later).expect("it is small");
+        sum.text().parse().expect("it is whole")
+    }
+
+    /// Each write adds another bit, so the sum shows which writes it has.
+    #[test]
+    fn undos_with_any_periods_and_rules_subtract_each_write_once() {
+        for seed in 0..500 {
+            let rng = &mut StdRng::seed_from_u64(seed);
+            let mut records: Vec<Record> = vec![(0, None)];
+            for at in 1..20 {
+                let last = records[at - 1].0;
+                let start = rng.random_range(0..at);
+                let writes = (start + 1..at).filter(|it| records[*it].1.is_none());
+                let chosen = Vec::from_iter(writes.filter(|_| rng.random_bool(0.5)));
+                let record = match rng.random_range(0..4) {
+                    // An undo without the rule corrects another field, and leaves the sum.
+                    0 => (last, Some((chosen, false))),
+                    1 => {
+                        let expected = chosen.iter().fold(last, |sum, it| sum & !(1 << it));
+                        assert_eq!(undone(&records, start, &chosen), expected, "{records:?}");
+                        (expected, Some((chosen, true)))
+                    }
+                    _ => (last + (1 << at), None),
+                };
+                records.push(record);
+            }
+        }
+    }
 }

@@ -128,7 +128,7 @@ impl Correction {
     }
 }
 
-fn merged([old, new, earlier]: [&Value; 3], side: Side) -> Value {
+pub(super) fn merged([old, new, earlier]: [&Value; 3], side: Side) -> Value {
     match merge([old, new, earlier].map(Option::as_deref), side, 0)? {
         Cow::Owned(json) => Some(json.into()),
         Cow::Borrowed(json) if Some(json) == new.as_deref() => new.clone(),

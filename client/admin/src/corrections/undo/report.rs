@@ -259,7 +259,7 @@ impl Tally {
             (
                 self.doubtful_sums,
                 "keys are unknown because an earlier undo may have corrected their sums: a writer \
-                 may have read its aborted record, or its record does not tell what it has subtracted",
+                 may have read its aborted record, or it is unclear what it has subtracted",
             ),
             (
                 self.undecodable,

@@ -139,6 +139,14 @@ fn the_changed_fields_go_back_and_all_other_bytes_stay() {
 }
 
 #[test]
+fn a_narrower_undo_does_not_make_an_earlier_fault_a_good_value() {
+    let faults = "{'a':0,'b':0}|!{'a':1,'b':1}|!{'a':3,'b':1}";
+    let history = format!("{faults}|{{'a':3,'b':0}}^1|{{'a':1,'b':0}}^2");
+    let corrected = Some("{'a':0,'b':0}".to_owned());
+    assert_eq!(undo(&history, &[], Side::Later), (corrected, vec![]));
+}
+
+#[test]
 fn a_field_that_was_changed_again_is_a_conflict_until_it_is_corrected() {
     for (history, field, later, earlier) in [
         (
