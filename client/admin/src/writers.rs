@@ -4,12 +4,13 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use ottla_client::cut;
-use ottla_client::error::{Error, Outcome};
+use ottla_client::error::Outcome;
 use ottla_client::value_codec::ValueCodec;
 use ottla_state::topic::{Pages, RecordPosition, ResolvedCut, State, window};
 use ottla_state::{At, Brokers, Offsets, StateError, time_text};
 use serde::Serialize;
 
+use crate::corrections::undo::check_order;
 use crate::version::WRITERS_LEVEL;
 use tally::{Tallies, Tally};
 
@@ -138,14 +139,7 @@ impl Records {
         if to.topic_id != from.topic_id {
             return Err(StateError::UnknownTopic(to.topic.clone()).into());
         }
-        let mut bases = from.bases().iter().zip(to.bases());
-        let is_reversed = match from.time_ms.zip(to.time_ms) {
-            Some((from_ms, to_ms)) => from_ms > to_ms,
-            None => bases.any(|(from, to)| from.whole_to() > to.end),
-        };
-        if is_reversed {
-            return Err(Error::invalid_input("the period ends before it begins"));
-        }
+        check_order(from, to)?;
         let before = from.state(brokers, &[])?;
         let first = before.resume().0;
         let last = to.with_starts_of(from).state(brokers, &[])?;

@@ -36,6 +36,7 @@ pub use choice::{Choice, FieldPath, Header};
 pub use live::Live;
 pub use merge::Side;
 pub use period::Period;
+pub(crate) use period::check_order;
 pub use prepared::Prepared;
 pub use replay::{Action, FieldChange};
 pub use report::{Line, Report};
@@ -214,7 +215,7 @@ impl Undo {
         for (at, period) in self.periods.iter().enumerate() {
             let topic = &period.from.topic;
             crate::own_topics::refuse("undoing writes in", topic)?;
-            period.check_order()?;
+            check_order(&period.from, &period.to)?;
             if self.periods[..at].iter().any(|it| it.from.topic == *topic) {
                 return Err(Error::invalid_input(format!("\"{topic}\" is named twice")));
             }

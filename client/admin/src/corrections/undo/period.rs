@@ -112,16 +112,17 @@ impl Period {
     pub(super) fn is_in_window(&self) -> bool {
         !self.from.is_archived && !self.from.is_partial()
     }
+}
 
-    pub(super) fn check_order(&self) -> Outcome {
-        let mut bases = self.from.bases().iter().zip(self.to.bases());
-        let is_reversed = match self.from.time_ms.zip(self.to.time_ms) {
-            Some((from_ms, to_ms)) => from_ms > to_ms,
-            None => bases.any(|(from, to)| from.whole_to() > to.end),
-        };
-        if is_reversed {
-            return Err(Error::invalid_input("the period ends before it begins"));
-        }
-        Ok(())
+/// Refuses a period that ends before it begins.
+pub(crate) fn check_order(from: &ResolvedCut, to: &ResolvedCut) -> Outcome {
+    let mut bases = from.bases().iter().zip(to.bases());
+    let is_reversed = match from.time_ms.zip(to.time_ms) {
+        Some((from_ms, to_ms)) => from_ms > to_ms,
+        None => bases.any(|(from, to)| from.whole_to() > to.end),
+    };
+    if is_reversed {
+        return Err(Error::invalid_input("the period ends before it begins"));
     }
+    Ok(())
 }
