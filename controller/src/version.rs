@@ -79,6 +79,9 @@ impl Level {
     pub const LONG_SESSIONS: Level = Level(3);
     /// From this level on, the replicas of a topic with a state window keep each batch's writer.
     pub const WRITERS: Level = Level(3);
+    /// From this level on, a link may exclude topics, copy ACLs and quotas, and be altered, fenced
+    /// and promoted in part.
+    pub const MOVES: Level = Level(3);
     /// The highest level that this release supports.
     pub const NEWEST: Level = Level(3);
 

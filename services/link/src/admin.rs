@@ -3,6 +3,7 @@
 
 mod create;
 mod failback;
+mod level;
 mod promote;
 mod status;
 pub(crate) mod stored;
@@ -13,6 +14,7 @@ use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_protocol::link::STATE;
 
 pub use create::create;
+pub use level::{require_moves, supports_moves};
 pub use promote::{Lacking, promote};
 pub use status::{Status, status};
 pub use stored::names;

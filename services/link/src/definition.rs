@@ -21,6 +21,10 @@ pub(crate) const FIRST_FETCH_PREFIX: &str = "first.";
 pub const CHECKED_PREFIX: &str = "checked.";
 pub(crate) const TRUNCATED_PREFIX: &str = "truncated.";
 pub(crate) const LACKS_PREFIX: &str = "lacks.";
+pub const FENCE_PREFIX: &str = "fence.";
+pub const PROMOTED_PREFIX: &str = "promoted.";
+/// The `max.message.bytes` that stops producers at a source. A transaction marker still fits.
+pub const FENCE_MESSAGE_BYTES: &str = "78";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum State {
@@ -89,6 +93,10 @@ pub struct Link {
     /// For each partition whose source was found truncated and has passed no check since: the end
     /// of the copy. Keyed like `first_fetches`.
     pub truncated: Keys,
+    /// For each topic name, the fence that a promotion has set at the source, or is about to set.
+    pub fences: Keys,
+    /// The topics that were promoted while the link went on, by name.
+    pub promoted: Keys,
     /// `topics`, compiled when it is first needed.
     pub pattern: OnceLock<Result<Regex, regex::Error>>,
 }
@@ -123,6 +131,8 @@ impl Link {
             first_fetches: below(FIRST_FETCH_PREFIX),
             checked: below(CHECKED_PREFIX),
             truncated: below(TRUNCATED_PREFIX),
+            fences: below(FENCE_PREFIX),
+            promoted: below(PROMOTED_PREFIX),
             pattern: OnceLock::new(),
         }
     }
@@ -157,9 +167,11 @@ impl Link {
     }
 
     /// Returns whether the link follows this topic. Topics that start with two underscores are
-    /// internal to each cluster, and never match.
+    /// internal to each cluster, and never match. Neither does a topic that was promoted alone.
     pub fn matches(&self, name: &str) -> bool {
-        !name.starts_with("__") && self.compiled().as_ref().is_ok_and(|it| it.is_match(name))
+        !name.starts_with("__")
+            && !self.promoted.contains_key(name)
+            && self.compiled().as_ref().is_ok_and(|it| it.is_match(name))
     }
 
     /// Returns [`Link::matches`] as a closure, or an error if the pattern is invalid.
