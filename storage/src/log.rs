@@ -451,6 +451,11 @@ impl Log {
         self.epochs.end_offset_for(epoch, self.log_end_offset)
     }
 
+    /// Returns where the copied records end, if `epoch` can only be one of the log they came from.
+    pub fn end_of_copy(&self, epoch: LeaderEpoch) -> Option<Offset> {
+        self.epochs.end_of_copy(epoch, self.log_end_offset)
+    }
+
     /// Returns the state of one of this cluster's producers. For an idle producer this may read
     /// from disk.
     pub fn producer(&self, id: ProducerId) -> Result<Option<Cow<'_, ProducerEntry>>, LogError> {

@@ -157,8 +157,10 @@ impl Cluster {
         let topic = OffsetForLeaderTopic::default()
             .with_topic(topic_name(name))
             .with_partitions(vec![partition]);
+        // This is the id of a tool. Ottla would take a consumer's unknown epoch for one of the log
+        // from which the partition was copied.
         let request = api::OffsetForLeaderEpochRequest::default()
-            .with_replica_id((-1).into())
+            .with_replica_id((-2).into())
             .with_topics(vec![topic]);
         let response = self.on_broker(leader, i16::MAX, |_| request)?;
         let mut answers = response.topics.iter().flat_map(|topic| &topic.partitions);

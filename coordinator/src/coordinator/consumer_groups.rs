@@ -7,6 +7,7 @@ use std::sync::Arc;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::TopicId;
 
+use super::types::must_rejoin;
 use super::{GroupCoordinator, not_written, wrong_type};
 use crate::command::{
     ConsumerHeartbeat, ConsumerHeartbeatReply, DescribedConsumerGroup, GroupType, LeaveGroup,
@@ -22,10 +23,6 @@ use crate::timers::Kind;
 use crate::topics::Topics;
 
 const SUBSCRIPTION_OR_TOPICS: &str = "changed its subscription, or the topics have changed";
-
-fn not_found(message: String) -> Refusal {
-    Refusal::new(ErrorCode::GROUP_ID_NOT_FOUND, message)
-}
 
 impl GroupCoordinator {
     pub(super) fn replay_consumer(&mut self, group: &str, record: &ConsumerRecord) {
@@ -91,14 +88,10 @@ impl GroupCoordinator {
                 if self.shares.contains_key(&id) || self.streams.contains_key(&id) {
                     return Err(wrong_type(&id, GroupType::Consumer));
                 }
-                let classic = self.groups.get(&id);
                 if request.member_epoch != 0 {
-                    return Err(not_found(match classic {
-                        Some(_) => format!("Group {id} is not a consumer group."),
-                        None => format!("Consumer group {id} not found."),
-                    }));
+                    return Err(must_rejoin(&id, &member_id));
                 }
-                let (group, conversion) = match classic {
+                let (group, conversion) = match self.groups.get(&id) {
                     Some(classic) if !classic.is_empty() => {
                         ConsumerGroup::of_classic(classic, &mut group_context)?
                     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ottla_protocol::error::ErrorCode;
 
+use super::types::must_rejoin;
 use super::{GroupCoordinator, not_written, wrong_type};
 use crate::command::{
     DescribedStreamsGroup, GroupType, Refusal, StreamsHeartbeat, StreamsHeartbeatReply,
@@ -63,6 +64,10 @@ impl GroupCoordinator {
         let created;
         let group = match self.streams.get(&id) {
             Some(group) => group,
+            // A link or a restore has brought only the group's offsets.
+            None if request.member_epoch > 0 && self.knows(&id) && !self.has_group(&id) => {
+                return Err(must_rejoin(&id, &request.member_id));
+            }
             None if request.member_epoch != 0 => {
                 return Err(self.not_of_type(&id, GroupType::Streams));
             }

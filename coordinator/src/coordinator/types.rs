@@ -14,6 +14,13 @@ pub(super) fn wrong_type(group: &str, expected: GroupType) -> Refusal {
     Refusal::new(ErrorCode::GROUP_ID_NOT_FOUND, message)
 }
 
+/// Returns the error for a member that has joined its group in another cluster, such as the source
+/// of a link. Kafka answers GROUP_ID_NOT_FOUND, which ends the client. This error makes it rejoin.
+pub(super) fn must_rejoin(group: &str, member: &str) -> Refusal {
+    let message = format!("Member {member} is not a member of group {group}.");
+    Refusal::new(ErrorCode::UNKNOWN_MEMBER_ID, message)
+}
+
 impl GroupCoordinator {
     /// Returns the group's type, or `None` if the id is unknown or has only committed offsets.
     pub fn type_of(&self, group: &str) -> Option<GroupType> {

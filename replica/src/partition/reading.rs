@@ -512,6 +512,11 @@ impl Partition {
         })
     }
 
+    /// Returns where the copied records end, if `epoch` can only be one of the log they came from.
+    pub fn end_of_copy(&self, epoch: LeaderEpoch) -> Result<Option<Offset>, PartitionError> {
+        self.with_lock_timeout(|inner, _| Ok(inner.log()?.end_of_copy(epoch)))
+    }
+
     /// Registers a delayed fetch. `seen` is the value of [`Partition::changes`] from before the
     /// read. If it has changed since, the fetch fires immediately.
     pub fn watch(&self, wait: &Arc<FetchWait>, seen: u64) -> WatchKey {

@@ -93,6 +93,17 @@ impl EpochHistory {
         }
     }
 
+    /// Returns where the records end that were copied from another log, if `epoch` is older than
+    /// all epochs here and so can be one of that log. Copying has replaced those epochs.
+    pub fn end_of_copy(&self, epoch: LeaderEpoch, log_end_offset: Offset) -> Option<Offset> {
+        if epoch.0 < 0 || epoch >= self.entries.first()?.epoch {
+            return None;
+        }
+        let last = (self.entries.iter()).rposition(|entry| entry.epoch.is_of_mirror())?;
+        let next = self.entries.get(last + 1);
+        Some(next.map_or(log_end_offset, |entry| entry.start_offset))
+    }
+
     /// Forgets epochs that start at or after `offset`; true if anything changed.
     pub fn truncate_from_end(&mut self, offset: Offset) -> bool {
         let keep = self
@@ -174,6 +185,22 @@ mod tests {
             EpochHistory::default().end_offset_for(LeaderEpoch(0), Offset(0)),
             None
         );
+    }
+
+    #[test]
+    fn an_epoch_of_the_source_ends_with_the_copied_records() {
+        let end = |entries: &[_], epoch| {
+            let end = history(entries).end_of_copy(LeaderEpoch(epoch), Offset(42));
+            end.map(|end| end.0)
+        };
+        let copied = LeaderEpoch::FIRST_OF_MIRROR.0;
+        let promoted = [(copied, 0), (copied + 1, 10), (2 * copied, 30)];
+        assert_eq!(end(&promoted, 7), Some(30));
+        assert_eq!(end(&promoted[..2], 7), Some(42));
+        assert_eq!(end(&promoted, -1), None);
+        assert_eq!(end(&promoted, copied), None, "the log has this epoch");
+        assert_eq!(end(&[(2, 0), (copied, 5)], 2), None, "a failback");
+        assert_eq!(end(&[(2, 10), (4, 20)], 1), None, "nothing was copied");
     }
 
     #[test]

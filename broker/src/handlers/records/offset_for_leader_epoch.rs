@@ -1,5 +1,9 @@
 //! OffsetForLeaderEpoch: returns the end offset of a leader epoch, so that a client can detect
 //! whether the log was truncated below its position.
+//!
+//! A consumer that comes from the source of a copy names one of the source's epochs. By Kafka's rule
+//! that epoch would end at the log start offset, and the consumer would read everything again. It
+//! is therefore told that the epoch ends with the copied records.
 
 use std::sync::Arc;
 
@@ -18,6 +22,9 @@ use crate::handlers::records::hosted;
 use crate::request::context::RequestContext;
 use crate::request::reply::Reply;
 
+/// The first version whose request says who asks.
+const REPLICA_ID_FROM: i16 = 3;
+
 pub fn handle(
     _logs: Logs<'_>,
     ctx: &RequestContext<'_>,
@@ -26,14 +33,19 @@ pub fn handle(
     let named = request.topics.iter();
     let named = named.map(|topic| (topic.topic.0.as_str(), topic.partitions.len()));
     let broker = Arc::clone(ctx.broker);
+    let is_consumer = ctx.version < REPLICA_ID_FROM || request.replica_id.0 == -1;
     hosted::when_views_end(ctx, named).map(move |()| {
         let topics = request.topics.into_iter();
-        let topics = topics.map(|topic| answer_topic(&broker.logs(), topic));
+        let topics = topics.map(|topic| answer_topic(&broker.logs(), topic, is_consumer));
         OffsetForLeaderEpochResponse::default().with_topics(topics.collect())
     })
 }
 
-fn answer_topic(logs: &Logs<'_>, topic: OffsetForLeaderTopic) -> OffsetForLeaderTopicResult {
+fn answer_topic(
+    logs: &Logs<'_>,
+    topic: OffsetForLeaderTopic,
+    is_consumer: bool,
+) -> OffsetForLeaderTopicResult {
     let key = TopicKey::Name(topic.topic.0.as_str().into());
     let hosted = hosted::topic(logs, &key);
     let view = hosted::view(logs, &key);
@@ -55,6 +67,11 @@ fn answer_topic(logs: &Logs<'_>, topic: OffsetForLeaderTopic) -> OffsetForLeader
                     // A view (a topic's state at a point in time) is the same on every leader, so
                     // it is never truncated.
                     Some(view) => Ok(Some((epoch, view.end(asked.partition)?))),
+                    None if is_consumer => {
+                        let end = partition.end_of_copy(epoch);
+                        let end = end.map_err(|error| error.error_code())?;
+                        Ok(end.map(|end| (epoch, end)).or(found))
+                    }
                     None => Ok(found),
                 }
             });
