@@ -7,8 +7,8 @@ use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_protocol::messages::{self as api, ListOffsetsRequest};
 use ottla_protocol::types::{BrokerId, TopicId};
 use ottla_state::query::{
-    Answer, Bounds, CutPoint, CutPosition, PartitionQuery, QUERIES_MAX, Query, Reply, Request,
-    VERSION, Work,
+    Answer, CutPoint, CutPosition, PartitionQuery, QUERIES_MAX, Query, Reply, Request, VERSION,
+    Work,
 };
 use ottla_state::topic::decided::TRANSACTIONS_TOPIC;
 use ottla_state::{Brokers, Refusal, Replicas, StateError, TopicLayout, time_text};
@@ -16,7 +16,7 @@ use ottla_state::{Brokers, Refusal, Replicas, StateError, TopicLayout, time_text
 use crate::cluster::{Cluster, name_of};
 use crate::error::{Error, ErrorKind, Outcome, Reason};
 
-pub use ottla_state::query::LinkGap;
+pub use ottla_state::query::Bounds;
 
 /// How often [`positions_of`] asks for an unfinished answer. A broker waits half a second for each.
 const POLLS_MAX: usize = 10;

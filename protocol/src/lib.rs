@@ -29,6 +29,7 @@ pub mod health;
 pub mod lag;
 pub mod leader_hint;
 pub mod link;
+pub mod loss;
 pub mod messages;
 pub mod metadata_view;
 pub mod mirror;

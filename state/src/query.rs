@@ -5,6 +5,7 @@ use std::ops::{Range, RangeInclusive};
 
 use bytes::Bytes;
 use ottla_protocol::continuity::{Epochs, Evidence};
+use ottla_protocol::loss::Loss;
 use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use ottla_protocol::private_tags::STATE_QUERY_TAG;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
@@ -256,17 +257,10 @@ pub struct CutPosition {
     /// would reveal its transactions.
     #[serde(default)]
     pub ends_in_transaction: bool,
-    /// What links have missed of this partition. It stays after a promotion.
-    #[serde(default)]
-    pub link_gaps: Vec<LinkGap>,
-}
-
-/// Offsets at which a mirror may lack records of its source. Its log need not show that: it may
-/// have older records there, or a hole that looks like compaction.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct LinkGap {
-    pub offsets: Range<i64>,
-    pub found_ms: i64,
+    /// What links have missed of this partition. It stays after a promotion. The log need not show
+    /// it: it may have older records there, or a hole that looks like compaction.
+    #[serde(default, with = "ottla_protocol::loss::of_links")]
+    pub link_gaps: Vec<Loss>,
 }
 
 /// The offset bounds of a replica's log, and how far back it can rebuild states exactly.

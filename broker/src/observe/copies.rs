@@ -149,7 +149,7 @@ fn missed_in(findings: &[Finding], image: &MetadataImage) -> Vec<MissedRecords> 
         };
         let mut missed = MissedRecords {
             problem: kind_of(finding).id.to_owned(),
-            topic: loss.topic.to_string(),
+            topic: loss.topic.clone(),
             topic_id: loss.topic_id,
             partition: loss.partition,
             offsets: loss.offsets.clone(),

@@ -12,8 +12,8 @@ pub use ottla_metrics::LinkSample;
 use ottla_protocol::link::{
     FOLLOWED_PREFIX, FROM, KEPT_PREFIX, LOSSES, PROMOTED, STATE, STORED_PREFIX,
 };
+use ottla_protocol::loss::Loss;
 use ottla_protocol::types::TopicId;
-pub use ottla_state::query::LinkGap;
 
 pub trait Runner: Send + Sync {
     /// Notifies the runner that configurations have changed. Called on the metadata thread, so it
@@ -33,7 +33,7 @@ pub trait Runner: Send + Sync {
     /// began to copy it.
     fn first_due(&self, topic: &str, partition: i32) -> Option<i64>;
     /// What links have missed of a partition, also of one that is no longer a mirror.
-    fn gaps(&self, topic: TopicId, partition: i32) -> Vec<LinkGap>;
+    fn gaps(&self, topic: TopicId, partition: i32) -> Vec<Loss>;
     fn samples(&self) -> Vec<LinkSample>;
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_controller::version::Level;
+use ottla_protocol::loss::Loss;
 use ottla_protocol::record::RecordLimits;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use ottla_protocol::writers::Writer;
@@ -13,7 +14,7 @@ use ottla_replica::cleaner::YieldPolicy;
 use ottla_replica::log_dirs::DiskSpace;
 use ottla_replica::partition::{Isolation, Partition, PartitionError, ReadFrom, Reading};
 use ottla_state::Refusal;
-use ottla_state::query::{Bounds, CutPoint, Kept, LinkGap};
+use ottla_state::query::{Bounds, CutPoint, Kept};
 use ottla_state_engine::partition::{Replica, Source};
 use ottla_storage::disk::{Disk, RecordData};
 use ottla_storage::layout::partition_dir;
@@ -208,7 +209,7 @@ impl Replica for Hosted<'_> {
         }
     }
 
-    fn link_gaps(&self) -> Vec<LinkGap> {
+    fn link_gaps(&self) -> Vec<Loss> {
         let links = self.states.links.as_ref();
         links.map_or_else(Vec::new, |links| {
             links.gaps(self.partition.topic_id, self.partition.index)

@@ -3,12 +3,11 @@
 //! Nothing here waits for a store or reads a clock, so a copy becomes overdue while its job hangs.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_protocol::health::Kind;
-use ottla_protocol::types::TopicId;
+use ottla_protocol::loss::Loss;
 use parking_lot::Mutex;
 
 /// A failure is reported when attempts have failed for this long. A change of leader causes shorter
@@ -55,15 +54,6 @@ pub struct Failure {
     pub cause: String,
     /// The next step for the operator, if this cause has its own.
     pub hint: Option<String>,
-}
-
-/// Offsets that a copy lacks and can no longer get.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Loss {
-    pub topic: Arc<str>,
-    pub topic_id: TopicId,
-    pub partition: i32,
-    pub offsets: Range<i64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -378,10 +368,8 @@ mod tests {
         );
 
         let loss = Loss {
-            topic: "orders".into(),
-            topic_id: TopicId::default(),
-            partition: 0,
             offsets: 5..9,
+            ..Loss::default()
         };
         reporter.set_losses(vec![loss.clone()]);
         reporter.set_pause(Some(Pause::default()));

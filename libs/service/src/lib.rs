@@ -11,8 +11,7 @@ mod lane;
 mod owner;
 
 pub use board::{
-    Board, Condition, CopyKind, Failure, FailureKind, Finding, Loss, Pause, Remark, Reporter,
-    Subject,
+    Board, Condition, CopyKind, Failure, FailureKind, Finding, Pause, Remark, Reporter, Subject,
 };
 pub use lane::{Context, Job, JobHandle, Lane, Next};
 pub use owner::pick_owner;

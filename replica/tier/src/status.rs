@@ -13,11 +13,12 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use ottla_protocol::health;
+use ottla_protocol::loss::Loss;
 use ottla_protocol::tiering::TierReads;
 use ottla_protocol::types::Offset;
 use ottla_replica::partition::Partition;
 use ottla_replica::partition::map::PartitionMap;
-use ottla_service::{Board, CopyKind, Failure, FailureKind, Loss, Reporter};
+use ottla_service::{Board, CopyKind, Failure, FailureKind, Reporter};
 use parking_lot::Mutex;
 
 use crate::{PartitionId, Tier, TierError};
@@ -157,12 +158,8 @@ impl Status {
         if gaps.is_empty() {
             return drop(all.remove(&of));
         }
-        let losses = gaps.iter().map(|offsets| Loss {
-            topic: Arc::clone(&partition.topic),
-            topic_id: of.0,
-            partition: of.1,
-            offsets: offsets.clone(),
-        });
+        let loss = |offsets| Loss::new(&partition.topic, of.0, of.1, offsets);
+        let losses = gaps.iter().cloned().map(loss);
         let reporter = all.entry(of);
         let reporter = reporter.or_insert_with(|| self.reporter(of, Activity::Checking.duty()));
         reporter.set_losses(losses.collect());

@@ -14,7 +14,7 @@ use ottla_storage::log::AppendTimeMetadata;
 pub use base::{Base, Volume};
 pub(crate) use manifest::left_out;
 pub use manifest::{Manifest, PartitionOffsets, Topic};
-pub use missed::{Missed, MissedCause};
+pub use missed::describe_loss;
 pub use ottla_storage::archive::{
     Draft, Kind, Name, Piece, Seal, VERSION, batches, decode, decode_head,
 };

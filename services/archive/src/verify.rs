@@ -11,15 +11,14 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_protocol::loss::{Loss, LossCause};
 use ottla_protocol::types::{LeaderEpoch, TopicId};
 use ottla_storage::archive::RECORDS_FOLDER;
 use parking_lot::Mutex;
 
 use crate::backup::{HAS_DIVERGED, deletes_own_records};
 use crate::catalog::{Catalog, Cause, Object, Part, Pruned, arrange, missing};
-use crate::format::{
-    Kind, Manifest, Missed, MissedCause, Name, PartitionOffsets, batches, left_out,
-};
+use crate::format::{Kind, Manifest, Name, PartitionOffsets, batches, describe_loss, left_out};
 use crate::parallel::in_parallel;
 
 /// How often a partition is listed again because objects have been replaced during the reads.
@@ -233,7 +232,7 @@ fn verify_once(
                 let is_failure = is_lacking || is_missed;
                 let is_recorded = missed.iter().any(|it| {
                     (it.topic_id, it.partition) == of
-                        && it.cause == MissedCause::Removed
+                        && it.cause == LossCause::Removed
                         && it.offsets.start <= own_start
                         && hole.offsets.end <= it.offsets.end
                 });
@@ -268,9 +267,9 @@ fn verify_once(
         }));
     }
     report.findings.extend(missed.into_iter().map(|it| Finding {
-        detail: it.to_string(),
+        detail: describe_loss(&it),
         // Each backup records a link's gap again, until the log starts after it.
-        ends_with_prune: it.cause != MissedCause::Link,
+        ends_with_prune: it.cause != LossCause::Link,
         place: Some((it.topic, it.partition, it.offsets)),
         cause: Cause::Removed,
         is_failure: true,
@@ -323,7 +322,7 @@ fn read_manifests(
     catalog: &Catalog,
     pruned: &Pruned,
     report: &mut Report,
-) -> Outcome<(RequiredOffsets, Vec<Missed>, ExcludedTiers)> {
+) -> Outcome<(RequiredOffsets, Vec<Loss>, ExcludedTiers)> {
     let times: Vec<i64> = catalog.times(0..=i64::MAX)?.collect::<Outcome<_>>()?;
     if times.is_empty() {
         return Err(catalog.no_backup());
@@ -348,7 +347,7 @@ fn read_manifests(
         let kept = manifest
             .missed
             .into_iter()
-            .filter(|it| it.time_ms > pruned.before_ms);
+            .filter(|it| it.found_ms > pruned.before_ms);
         losses.lock().add_missed(kept);
         let mut required = required.lock();
         for topic in manifest

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use ottla_broker::services::links::{self, LinkGap, LinkSample, Runner};
+use ottla_broker::services::links::{self, LinkSample, Runner};
 use ottla_client::cluster::{ClientOptions, Cluster};
 use ottla_client::error::Error;
 use ottla_client::mirror::MIRROR_OF;
@@ -20,6 +20,7 @@ use ottla_link::gaps;
 use ottla_link::layout::LocalTopic;
 use ottla_link::report::Progress;
 use ottla_link::run::{Links, Node};
+use ottla_protocol::loss::Loss;
 use ottla_protocol::types::{BrokerId, Offset, TopicId};
 use ottla_service::Board;
 
@@ -223,16 +224,12 @@ impl Runner for LinkService {
             .min()
     }
 
-    fn gaps(&self, topic: TopicId, partition: i32) -> Vec<LinkGap> {
+    fn gaps(&self, topic: TopicId, partition: i32) -> Vec<Loss> {
         let Some(broker) = self.local.get() else {
             return Vec::new();
         };
         let image = broker.metadata.image();
-        let stored = gaps::of_partition(links::losses(&image), topic, partition);
-        Vec::from_iter(stored.into_iter().map(|gap| LinkGap {
-            offsets: gap.offsets,
-            found_ms: gap.found_ms,
-        }))
+        gaps::of_partition(links::losses(&image), topic, partition)
     }
 
     fn samples(&self) -> Vec<LinkSample> {

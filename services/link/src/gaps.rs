@@ -9,6 +9,7 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
+use ottla_protocol::loss::{Loss, LossCause};
 use ottla_protocol::types::TopicId;
 use serde::{Deserialize, Serialize};
 
@@ -19,66 +20,85 @@ pub const GAPS_MAX: usize = 8;
 /// The number of log start offsets that are sure to fit into one metadata value.
 const STARTS_MAX: usize = 1_500;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A link's loss as it is stored, reported and printed.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(from = "Stored", into = "Stored")]
+pub struct Gap(pub Loss);
+
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    topic: String,
+    topic_id: TopicId,
+    partition: i32,
+    missed: Missed,
+    offsets: Range<i64>,
+    is_merged: bool,
+    found_ms: i64,
+}
+
+/// The stored names of the causes.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Missed {
-    /// The source's retention or DeleteRecords removed the records.
+enum Missed {
     Records,
-    /// The source's compaction removed tombstones, so deleted keys may remain in the copy.
     Tombstones,
-    /// The source removed the offsets after a change of its leader, before the link had compared
-    /// them. A truncation may have given them other records than the copy got.
     Replacements,
-    /// The source is or was a copy itself, and has a gap there.
     Inherited,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Gap {
-    pub topic: String,
-    /// The id of the copy, not that of the source's topic.
-    pub topic_id: TopicId,
-    pub partition: i32,
-    pub missed: Missed,
-    pub offsets: Range<i64>,
-    /// Whether the copy got some of these records: those between several gaps, or those from the
-    /// start of a transaction that was open at the gap.
-    pub is_merged: bool,
-    pub found_ms: i64,
+impl From<LossCause> for Missed {
+    fn from(cause: LossCause) -> Missed {
+        match cause {
+            // A link adds the undecided transactions to the loss that took their markers.
+            LossCause::Removed | LossCause::Undecided => Missed::Records,
+            LossCause::Compacted => Missed::Tombstones,
+            LossCause::Truncated => Missed::Replacements,
+            LossCause::Link => Missed::Inherited,
+        }
+    }
 }
 
-impl Gap {
-    pub(crate) fn key(&self) -> String {
-        let Range { start, end } = self.offsets;
-        let missed = self.missed;
-        format!(
-            "{}.{}.{missed:?}.{start}.{end}",
-            self.topic_id, self.partition
-        )
+impl From<Gap> for Stored {
+    fn from(Gap(loss): Gap) -> Stored {
+        Stored {
+            topic: loss.topic,
+            topic_id: loss.topic_id,
+            partition: loss.partition,
+            missed: loss.cause.into(),
+            offsets: loss.offsets,
+            is_merged: loss.is_merged,
+            found_ms: loss.found_ms,
+        }
     }
+}
 
-    pub(crate) fn is_of_same_partition(&self, other: &Gap) -> bool {
-        self.topic_id == other.topic_id && self.partition == other.partition
-    }
-
-    pub(crate) fn covers(&self, other: &Gap) -> bool {
-        self.offsets.start <= other.offsets.start && other.offsets.end <= self.offsets.end
-    }
-
-    fn absorb(&mut self, later: &Gap) {
-        self.is_merged |= later.is_merged || self.offsets.end < later.offsets.start;
-        self.offsets.end = self.offsets.end.max(later.offsets.end);
-        self.found_ms = self.found_ms.max(later.found_ms);
+impl From<Stored> for Gap {
+    fn from(stored: Stored) -> Gap {
+        Gap(Loss {
+            topic: stored.topic,
+            topic_id: stored.topic_id,
+            partition: stored.partition,
+            offsets: stored.offsets,
+            cause: match stored.missed {
+                Missed::Records => LossCause::Removed,
+                Missed::Tombstones => LossCause::Compacted,
+                Missed::Replacements => LossCause::Truncated,
+                Missed::Inherited => LossCause::Link,
+            },
+            found_ms: stored.found_ms,
+            is_merged: stored.is_merged,
+        })
     }
 }
 
 impl fmt::Display for Gap {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let from = self.offsets.start;
-        let last = self.offsets.end - 1;
-        let some = if self.is_merged { "some of the " } else { "" };
-        write!(out, "{}-{} ", self.topic, self.partition)?;
-        match self.missed {
+        let Gap(loss) = self;
+        let from = loss.offsets.start;
+        let last = loss.offsets.end - 1;
+        let some = if loss.is_merged { "some of the " } else { "" };
+        write!(out, "{}-{} ", loss.topic, loss.partition)?;
+        match loss.cause.into() {
             Missed::Records => write!(
                 out,
                 "has a gap: the source removed {some}offsets {from} to {last} before they were \
@@ -99,10 +119,27 @@ impl fmt::Display for Gap {
     }
 }
 
+pub(crate) fn key(gap: &Loss) -> String {
+    let Range { start, end } = gap.offsets;
+    let missed = Missed::from(gap.cause);
+    format!(
+        "{}.{}.{missed:?}.{start}.{end}",
+        gap.topic_id, gap.partition
+    )
+}
+
+fn decode(value: &str) -> Option<Loss> {
+    serde_json::from_str(value).ok().map(|Gap(loss)| loss)
+}
+
+fn absorb(gap: &mut Loss, later: &Loss) {
+    gap.is_merged |= later.is_merged || gap.offsets.end < later.offsets.start;
+    gap.join(later);
+}
+
 /// Returns the stored gaps, ordered by topic id, partition and offset.
-pub(crate) fn parse(keys: &Keys) -> Vec<Gap> {
-    let values = keys.values();
-    let mut gaps = Vec::from_iter(values.flat_map(|value| serde_json::from_str::<Gap>(value)));
+pub(crate) fn parse(keys: &Keys) -> Vec<Loss> {
+    let mut gaps = Vec::from_iter(keys.values().filter_map(|value| decode(value)));
     gaps.sort_by_key(|gap| (gap.topic_id, gap.partition, gap.offsets.start));
     gaps
 }
@@ -112,30 +149,30 @@ pub fn of_partition(
     keys: &BTreeMap<Arc<str>, Arc<str>>,
     topic_id: TopicId,
     partition: i32,
-) -> Vec<Gap> {
+) -> Vec<Loss> {
     let prefix = format!("{topic_id}.{partition}.");
     let later = keys.range(Arc::<str>::from(prefix.as_str())..);
     let own = later.take_while(|(key, _)| key.starts_with(&prefix));
-    Vec::from_iter(own.flat_map(|(_, value)| serde_json::from_str::<Gap>(value)))
+    Vec::from_iter(own.filter_map(|(_, value)| decode(value)))
 }
 
-/// Adds a gap to those of its partition and kind. Returns `None` if one of them covers it.
-pub fn add(known: &[Gap], new: &Gap) -> Option<Vec<Gap>> {
+/// Adds a gap to those of its partition and cause. Returns `None` if one of them covers it.
+pub fn add(known: &[Loss], new: &Loss) -> Option<Vec<Loss>> {
     if known.iter().any(|gap| gap.covers(new)) {
         return None;
     }
     let mut all = Vec::from_iter(known.iter().chain([new]));
     all.sort_by_key(|gap| gap.offsets.start);
-    let mut gaps = Vec::<Gap>::new();
+    let mut gaps = Vec::<Loss>::new();
     for gap in all {
         match gaps.last_mut() {
-            Some(last) if gap.offsets.start <= last.offsets.end => last.absorb(gap),
+            Some(last) if gap.offsets.start <= last.offsets.end => absorb(last, gap),
             _ => gaps.push(gap.clone()),
         }
     }
     while gaps.len() > GAPS_MAX {
         let second = gaps.remove(1);
-        gaps[0].absorb(&second);
+        absorb(&mut gaps[0], &second);
     }
     Some(gaps)
 }
@@ -145,13 +182,13 @@ pub fn add(known: &[Gap], new: &Gap) -> Option<Vec<Gap>> {
 /// A record is older than the time at which it was found missing. The log start offset counts only
 /// once it has passed the last gap, because each gap itself moves it to the gap's end.
 pub fn lasting(
-    gaps: &[Gap],
+    gaps: &[Loss],
     log_start_offset: i64,
     retention_ms: Option<i64>,
     now_ms: i64,
-) -> impl Iterator<Item = &Gap> {
+) -> impl Iterator<Item = &Loss> {
     let is_in_log = gaps.iter().any(|gap| gap.offsets.end >= log_start_offset);
-    let has_expired = move |gap: &Gap| retention_ms.is_some_and(|ms| now_ms - gap.found_ms > ms);
+    let has_expired = move |gap: &Loss| retention_ms.is_some_and(|ms| now_ms - gap.found_ms > ms);
     gaps.iter()
         .filter(move |gap| is_in_log && !has_expired(gap))
 }

@@ -8,10 +8,11 @@ use std::ops::Range;
 use ottla_link::compare::{batches, divergence};
 use ottla_link::definition::{Keys, Link, mark};
 use ottla_link::follow::{self, changes, group_changes, is_followed, should_replace_offset};
-use ottla_link::gaps::{self, GAPS_MAX, Gap, Missed};
+use ottla_link::gaps::{self, GAPS_MAX, Gap};
 use ottla_link::layout::{Layout, LocalTopic, Topic};
 use ottla_link::report::{Health, Progress};
 use ottla_protocol::batch::BatchBuilder;
+use ottla_protocol::loss::{Loss, LossCause};
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use proptest::prelude::*;
 
@@ -198,15 +199,38 @@ fn a_group_keeps_only_the_keys_that_its_source_does_not_know() {
     assert_eq!(group_changes(&here, source), changed);
 }
 
-fn gap(offsets: Range<i64>, found_ms: i64) -> Gap {
-    Gap {
+fn gap(offsets: Range<i64>, found_ms: i64) -> Loss {
+    Loss {
         topic: "orders".to_owned(),
         topic_id: TopicId::ZERO,
         partition: 0,
-        missed: Missed::Records,
+        cause: LossCause::Removed,
         offsets,
         is_merged: false,
         found_ms,
+    }
+}
+
+#[test]
+fn a_gap_is_stored_as_earlier_releases_store_it() {
+    let causes = [
+        (LossCause::Removed, "records"),
+        (LossCause::Compacted, "tombstones"),
+        (LossCause::Truncated, "replacements"),
+        (LossCause::Link, "inherited"),
+    ];
+    for (cause, name) in causes {
+        let stored = serde_json::json!({
+            "topic": "orders", "topic_id": TopicId::ZERO, "partition": 0, "missed": name,
+            "offsets": {"start": 4, "end": 6}, "is_merged": true, "found_ms": 100,
+        });
+        let loss = Loss {
+            cause,
+            is_merged: true,
+            ..gap(4..6, 100)
+        };
+        assert_eq!(serde_json::json!(Gap(loss.clone())), stored);
+        assert_eq!(serde_json::from_value::<Gap>(stored).unwrap().0, loss);
     }
 }
 
@@ -223,12 +247,16 @@ fn a_gap_that_is_found_again_is_stored_only_if_it_has_grown() {
 #[test]
 fn the_oldest_of_too_many_gaps_are_merged_and_no_offset_is_forgotten() {
     let all = Vec::from_iter((0..20).map(|n| gap(n * 10..n * 10 + 2, n)));
-    let add = |known: Vec<Gap>, new| gaps::add(&known, new).unwrap();
+    let add = |known: Vec<Loss>, new| gaps::add(&known, new).unwrap();
     let stored = all.iter().fold(Vec::new(), add);
     let merged = &all[all.len() - GAPS_MAX];
     assert_eq!(stored[0].offsets, 0..merged.offsets.end);
     assert_eq!(stored[0].found_ms, merged.found_ms);
-    assert!(stored[0].to_string().contains("some of the offsets"));
+    assert!(
+        Gap(stored[0].clone())
+            .to_string()
+            .contains("some of the offsets")
+    );
     assert_eq!(stored[1..], all[all.len() - GAPS_MAX + 1..]);
 }
 

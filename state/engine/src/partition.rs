@@ -39,7 +39,7 @@ pub trait Replica: Source {
     fn bounds(&self) -> Result<Bounds, Refusal>;
     /// Fails unless this replica is the leader and knows its high watermark.
     fn check_leads(&self) -> Result<(), Refusal>;
-    fn link_gaps(&self) -> Vec<ottla_state::query::LinkGap> {
+    fn link_gaps(&self) -> Vec<ottla_protocol::loss::Loss> {
         Vec::new()
     }
     fn epoch_at(&self, offset: i64) -> Result<i32, Refusal>;

@@ -3,13 +3,14 @@
 
 use std::collections::BTreeMap;
 
+use ottla_protocol::loss::Loss;
 use ottla_protocol::types::{BrokerId, TopicId};
 
 use super::cutter::{CATCH_UP, is_following};
 use super::decided::{TRANSACTIONS_TOPIC, await_markers};
 use super::resolved_cut::of_each;
 use crate::brokers::{Backoff, Leaders};
-use crate::query::{Bounds, CutPoint, CutPosition, LinkGap, Query};
+use crate::query::{Bounds, CutPoint, CutPosition, Query};
 use crate::{Brokers, Refusal, StateError, TopicLayout};
 
 /// The maximum time to wait for the slowest clock to reach the time of the fastest.
@@ -26,7 +27,7 @@ pub struct Horizon {
     /// The high watermarks from just before `time_ms`, by topic and partition.
     pub earlier_ends: BTreeMap<(TopicId, i32), i64>,
     /// What links have missed, by topic and partition.
-    pub link_gaps: BTreeMap<(TopicId, i32), Vec<LinkGap>>,
+    pub link_gaps: BTreeMap<(TopicId, i32), Vec<Loss>>,
     /// The topics that did not answer, with their errors.
     pub left_out: BTreeMap<TopicId, (String, StateError)>,
 }

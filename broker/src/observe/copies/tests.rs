@@ -9,11 +9,12 @@ use ottla_controller::services::{BrokerServices, ServiceState};
 use ottla_controller::version::OTTLA_VERSION;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::health::losses::RESOURCE_TYPE;
+use ottla_protocol::loss::Loss;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use ottla_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use ottla_protocol::types::{BrokerId, TopicId};
-use ottla_service::{Loss, Pause};
+use ottla_service::Pause;
 
 use super::*;
 use crate::handlers::testing::TestBroker;
@@ -42,12 +43,7 @@ fn stopped(id: &'static str, cause: &str) -> Failure {
 }
 
 fn loss(topic_id: TopicId, offsets: Range<i64>) -> Loss {
-    Loss {
-        topic: "t".into(),
-        topic_id,
-        partition: 0,
-        offsets,
-    }
+    Loss::new("t", topic_id, 0, offsets)
 }
 
 /// Replaces the keys of a config resource, and returns the error code.

@@ -94,7 +94,8 @@ fn report(created: &Created, url: &str, format: OutputFormat) {
         .map(|((topic, partition, _), hole)| format!("{topic}-{partition}: {hole}"));
     let mut lacks = Vec::from_iter(holes);
     for missed in &manifest.missed {
-        let line = format!("{}-{}: {missed}", missed.topic, missed.partition);
+        let what = ottla_archive::format::describe_loss(missed);
+        let line = format!("{}-{}: {what}", missed.topic, missed.partition);
         if !lacks.contains(&line) {
             lacks.push(line);
         }

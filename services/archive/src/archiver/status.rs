@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use ottla_platform::now;
 use ottla_protocol::types::TopicId;
-use ottla_service::{Board, CopyKind, Loss, Reporter};
+use ottla_service::{Board, CopyKind, Reporter};
 use ottla_store::owner::Standing;
 
 use super::View;
@@ -82,13 +82,7 @@ impl Status {
         let overdue = self.board.reporter(CopyKind::Backup, DUTY, topic);
         overdue.set_deadline(since.checked_add(allowed));
         self._overdue = Some(overdue);
-        let losses = backup.missed.iter().map(|missed| Loss {
-            topic: missed.topic.as_str().into(),
-            topic_id: missed.topic_id,
-            partition: missed.partition,
-            offsets: missed.offsets.clone(),
-        });
-        self.losses.set_losses(losses.collect());
+        self.losses.set_losses(backup.missed.clone());
     }
 }
 

@@ -14,12 +14,13 @@ use ottla_client::cluster::offsets::EARLIEST;
 use ottla_client::error::{Outcome, Reason};
 use ottla_client::retry::Backoff;
 use ottla_protocol::continuity::{Continuity, Evidence, Position, check};
+use ottla_protocol::loss::LossCause;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 
 use super::goal::leader_epochs;
 use super::{Copied, Copier, Goal, Task, deletes_own_records, diverged, unfinished};
 use crate::catalog::{Catalog, Cause, Part, arrange};
-use crate::format::{Base, Kind, MissedCause, PartitionOffsets};
+use crate::format::{Base, Kind, PartitionOffsets};
 
 /// How long a complete copy waits for the leaders that were elected during it.
 const NEW_LEADER_WAIT: Duration = Duration::from_secs(5);
@@ -119,7 +120,7 @@ impl Goal {
                 let is_suspect = had_diverged.contains(&task.topic_id) || was_unsafe;
                 match self.replaced(cluster, task, before, now, is_suspect) {
                     Ok(offsets) => {
-                        let missed = self.missed(task, offsets, MissedCause::Truncated);
+                        let missed = self.missed(task, offsets, LossCause::Truncated);
                         self.manifest.add_missed([missed]);
                     }
                     Err(error) => self.fail(task.topic_id, error),

@@ -8,11 +8,12 @@ use ottla_client::cluster::{Cluster, name_of};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::mirror::Limits;
 use ottla_client::state::Remote;
+use ottla_protocol::loss::Loss;
 use ottla_protocol::messages::DescribeClusterRequest;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_protocol::private_tags::HIDDEN_TOPICS_TAG;
 use ottla_protocol::types::{Offset, TopicId};
-use ottla_state::query::{Bounds, LinkGap};
+use ottla_state::query::Bounds;
 use ottla_state::topic::Horizon;
 use ottla_state::{StateError, TopicLayout};
 use ottla_storage::log::{AppendTimeMetadata, WindowBound};
@@ -55,7 +56,7 @@ pub struct Goal {
     pub(super) bounds: BTreeMap<(TopicId, i32), Bounds>,
     /// How far each mirror's leader was compacted when the copy was complete.
     pub(super) compacted_after_copy: BTreeMap<(TopicId, i32), i64>,
-    pub(super) link_gaps: BTreeMap<(TopicId, i32), Vec<LinkGap>>,
+    pub(super) link_gaps: BTreeMap<(TopicId, i32), Vec<Loss>>,
     /// The leader epochs just after the end offsets were read. No record of the backup is of a
     /// later epoch.
     pub(super) end_epochs: BTreeMap<(TopicId, i32), i32>,

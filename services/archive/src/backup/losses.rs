@@ -14,6 +14,7 @@ use std::ops::Range;
 use ottla_client::cluster::Cluster;
 use ottla_client::error::{Error, Outcome};
 use ottla_client::state::Remote;
+use ottla_protocol::loss::{Loss, LossCause};
 use ottla_protocol::types::{LeaderEpoch, TopicId};
 use ottla_state::topic::Horizon;
 use ottla_storage::log::WindowBound;
@@ -22,7 +23,7 @@ use super::undecided::OpenTransactions;
 use super::{Goal, Task, deletes_own_records, incomplete, unfinished};
 use crate::as_of::{Archived, Checked};
 use crate::catalog::{Catalog, Cause, Part, arrange, unless_damaged};
-use crate::format::{Manifest, Missed, MissedCause, PartitionOffsets, Topic, Volume};
+use crate::format::{Manifest, PartitionOffsets, Topic, Volume};
 use crate::parallel::in_parallel;
 
 /// How long a link may take to store a gap that it has found.
@@ -96,14 +97,14 @@ impl Goal {
             let mut losses = self.losses(catalog, task, last, now, facts, compacted)?;
             for offsets in self.gaps_of_link(task, last, now, facts) {
                 // A gap that has moved the log start offset is a hole already.
-                let is_hole = |it: &Missed| {
+                let is_hole = |it: &Loss| {
                     (it.topic_id, it.partition) == task.of()
-                        && it.cause == MissedCause::Removed
+                        && it.cause == LossCause::Removed
                         && it.offsets.start <= offsets.start
                         && offsets.end <= it.offsets.end
                 };
                 if !losses.iter().chain(&recorded).any(is_hole) {
-                    losses.push(self.missed(task, offsets, MissedCause::Link));
+                    losses.push(self.missed(task, offsets, LossCause::Link));
                 }
             }
             Ok(Some(losses))
@@ -343,7 +344,7 @@ impl Goal {
         now: PartitionOffsets,
         facts: &BrokerFacts,
         compacted: &[CompactedRange],
-    ) -> Outcome<Vec<Missed>> {
+    ) -> Outcome<Vec<Loss>> {
         let of = task.of();
         let before = last.map(|last| last.offsets(task.partition));
         let from = facts
@@ -378,7 +379,7 @@ impl Goal {
         if facts.held_since_ms.is_some_and(is_held) && is_held_there {
             for range in compacted {
                 let offsets = range.offsets.start.max(from)..range.offsets.end.min(own_to(range));
-                found.push(self.missed(task, offsets, MissedCause::Compacted));
+                found.push(self.missed(task, offsets, LossCause::Compacted));
             }
         }
         let names = match now.start > from {
@@ -392,7 +393,7 @@ impl Goal {
                 && object.offsets.start < now.start
             {
                 let offsets = object.offsets.start..object.offsets.end.min(now.start);
-                found.push(self.missed(task, offsets, MissedCause::Truncated));
+                found.push(self.missed(task, offsets, LossCause::Truncated));
             }
             if let Part::Hole(hole) = part
                 && hole.cause == Cause::Removed
@@ -404,16 +405,16 @@ impl Goal {
                     true => first_due.unwrap_or(end),
                     false => start,
                 };
-                found.push(self.missed(task, start..end.min(now.start), MissedCause::Removed));
+                found.push(self.missed(task, start..end.min(now.start), LossCause::Removed));
             }
         }
         let mut ranges = Vec::from_iter(found.iter().map(|it| it.offsets.clone()));
         ranges.retain(|offsets| !offsets.is_empty());
         // Such a loss lies before `from`, and it may include the markers of older records.
-        let is_truncation = |it: &Missed| {
+        let is_truncation = |it: &Loss| {
             (it.topic_id, it.partition) == of
-                && it.cause == MissedCause::Truncated
-                && it.time_ms == self.manifest.time_ms
+                && it.cause == LossCause::Truncated
+                && it.found_ms == self.manifest.time_ms
         };
         let mut before = before.unwrap_or_default();
         // A new generation may have the marker of a transaction without its first records.
@@ -431,20 +432,21 @@ impl Goal {
             }
             let open = OpenTransactions::after(catalog, of, before)?;
             for offsets in open.before_each(now.generation, from, &ranges)? {
-                found.push(self.missed(task, offsets, MissedCause::Undecided));
+                found.push(self.missed(task, offsets, LossCause::Undecided));
             }
         }
         Ok(found)
     }
 
-    pub(super) fn missed(&self, task: &Task, offsets: Range<i64>, cause: MissedCause) -> Missed {
-        Missed {
+    pub(super) fn missed(&self, task: &Task, offsets: Range<i64>, cause: LossCause) -> Loss {
+        Loss {
             topic: task.topic.clone(),
             topic_id: task.topic_id,
             partition: task.partition,
             offsets,
             cause,
-            time_ms: self.manifest.time_ms,
+            found_ms: self.manifest.time_ms,
+            is_merged: false,
         }
     }
 

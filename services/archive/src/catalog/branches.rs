@@ -6,12 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_client::cluster::Cluster;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::owner::ownership;
+use ottla_protocol::loss::Loss;
 use ottla_protocol::types::TopicId;
 use ottla_store::MarkerKind;
 use ottla_store::owner::{Branch, Cause, Claim, Record};
 
 use super::Catalog;
-use crate::format::{Missed, PartitionOffsets};
+use crate::format::PartitionOffsets;
 
 const FOLDER: &str = "branches";
 
@@ -150,7 +151,7 @@ impl Catalog {
 
     /// Returns the losses of the kept backups in the earlier branches of this branch's cluster. Its
     /// own manifests do not list them, because a branch begins without backups.
-    pub(crate) fn earlier_losses(&self) -> Outcome<Vec<Missed>> {
+    pub(crate) fn earlier_losses(&self) -> Outcome<Vec<Loss>> {
         let mut losses = Vec::new();
         let claims = self.ancestry().into_iter().rev();
         for claim in claims.take_while(|it| it.cause != Cause::TakeOver) {

@@ -98,7 +98,7 @@ impl Catalog {
     fn without_pruned(&self, mut manifest: Manifest) -> Outcome<Manifest> {
         let pruned = self.pruned()?;
         manifest.topics.retain(|topic| pruned.keeps(topic.until_ms));
-        manifest.missed.retain(|it| it.time_ms > pruned.before_ms);
+        manifest.missed.retain(|it| it.found_ms > pruned.before_ms);
         Ok(manifest)
     }
 

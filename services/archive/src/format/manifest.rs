@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use ottla_protocol::loss::Loss;
 use ottla_protocol::types::{Offset, TopicId};
 use ottla_storage::log::WindowBound;
 use ottla_store::owner::Branch;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::{Base, Missed, VERSION, checksum};
+use super::{Base, VERSION, checksum};
 use crate::settings::Settings;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -27,7 +28,7 @@ pub struct Manifest {
     pub diverged: BTreeSet<TopicId>,
     /// The losses that this backup or an earlier one has found, until their times are pruned.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub missed: Vec<Missed>,
+    pub missed: Vec<Loss>,
     /// In a backup of the whole cluster: all its topics, also those that are not archived and the
     /// deleted ones that can be undeleted. It is `None` if they are not known.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -173,7 +174,7 @@ impl Manifest {
                 .all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c))
         };
         let is_loss =
-            |it: &Missed| is_name(&it.topic) && (0..it.offsets.end).contains(&it.offsets.start);
+            |it: &Loss| is_name(&it.topic) && (0..it.offsets.end).contains(&it.offsets.start);
         let is_possible = |topic: &Topic| {
             is_name(&topic.name)
                 && [0, topic.since_ms, topic.until_ms, time_ms].is_sorted()

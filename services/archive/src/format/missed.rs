@@ -1,90 +1,51 @@
 //! The records that an archive has missed, as its manifests list them.
 
-use std::fmt;
-use std::ops::Range;
-
+use ottla_protocol::loss::{Loss, LossCause};
 use ottla_protocol::types::TopicId;
-use serde::{Deserialize, Serialize};
 
 use super::Manifest;
 
 /// A manifest lists at most this many ranges of a partition. The lowest ones are joined.
 const RANGES_MAX: usize = 16;
 
-/// Offsets whose records, or their markers, left the log before the archive had them.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Missed {
-    pub topic: String,
-    pub topic_id: TopicId,
-    pub partition: i32,
-    pub offsets: Range<i64>,
-    pub cause: MissedCause,
-    /// The time of the backup that found the loss. No later time needs the records.
-    pub time_ms: i64,
+fn group(loss: &Loss) -> (TopicId, i32, LossCause) {
+    (loss.topic_id, loss.partition, loss.cause)
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum MissedCause {
-    /// The archive has records at these offsets, but the log may have had others there later.
-    Truncated,
-    /// The archive has a hole.
-    Removed,
-    /// The archive has the records that compaction had left.
-    Compacted,
-    /// The archive has these records, but a loss may have taken the markers of their transactions.
-    Undecided,
-    /// The topic is a link's copy, and the link has a gap there.
-    Link,
-}
-
-impl Missed {
-    fn group(&self) -> (TopicId, i32, MissedCause) {
-        (self.topic_id, self.partition, self.cause)
-    }
-
-    fn join(&mut self, other: &Missed) {
-        self.offsets.start = self.offsets.start.min(other.offsets.start);
-        self.offsets.end = self.offsets.end.max(other.offsets.end);
-        self.time_ms = self.time_ms.max(other.time_ms);
-    }
-}
-
-impl fmt::Display for Missed {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let first = self.offsets.start;
-        let last = self.offsets.end - 1;
-        let cause = match self.cause {
-            MissedCause::Truncated => {
-                "removed, and a truncation may have replaced their archived records before that"
-            }
-            MissedCause::Removed => "removed before they were archived",
-            MissedCause::Compacted => "compacted before they were archived",
-            MissedCause::Link => "missed, wholly or in part, by the link that copied the topic",
-            MissedCause::Undecided => {
-                "archived, but the outcome of a transaction among them may have been missed"
-            }
-        };
-        write!(out, "offsets {first} to {last} were {cause}")
-    }
+/// Returns what a loss means for an archive.
+pub fn describe_loss(loss: &Loss) -> String {
+    let first = loss.offsets.start;
+    let last = loss.offsets.end - 1;
+    let cause = match loss.cause {
+        LossCause::Truncated => {
+            "removed, and a truncation may have replaced their archived records before that"
+        }
+        LossCause::Removed => "removed before they were archived",
+        LossCause::Compacted => "compacted before they were archived",
+        LossCause::Link => "missed, wholly or in part, by the link that copied the topic",
+        LossCause::Undecided => {
+            "archived, but the outcome of a transaction among them may have been missed"
+        }
+    };
+    format!("offsets {first} to {last} were {cause}")
 }
 
 impl Manifest {
     /// Adds losses, and joins those that touch. Returns whether the list has changed.
-    pub(crate) fn add_missed(&mut self, more: impl IntoIterator<Item = Missed>) -> bool {
+    pub(crate) fn add_missed(&mut self, more: impl IntoIterator<Item = Loss>) -> bool {
         let mut all = self.missed.clone();
         all.extend(more.into_iter().filter(|it| !it.offsets.is_empty()));
-        all.sort_by_key(|it| (it.group(), it.offsets.start));
+        all.sort_by_key(|it| (group(it), it.offsets.start));
         all.dedup_by(|next, kept| {
-            let touches = next.group() == kept.group() && next.offsets.start <= kept.offsets.end;
+            let touches = group(next) == group(kept) && next.offsets.start <= kept.offsets.end;
             if touches {
                 kept.join(next);
             }
             touches
         });
         let mut joined = Vec::new();
-        for group in all.chunk_by(|a, b| a.group() == b.group()) {
-            let (lowest, rest) = group.split_at(group.len().saturating_sub(RANGES_MAX));
+        for same in all.chunk_by(|a, b| group(a) == group(b)) {
+            let (lowest, rest) = same.split_at(same.len().saturating_sub(RANGES_MAX));
             let first = joined.len();
             joined.extend_from_slice(rest);
             lowest.iter().for_each(|one| joined[first].join(one));
@@ -95,17 +56,33 @@ impl Manifest {
 
 #[cfg(test)]
 mod tests {
+    use std::ops::Range;
+
     use super::*;
 
-    fn missed(partition: i32, offsets: Range<i64>) -> Missed {
-        Missed {
+    fn missed(partition: i32, offsets: Range<i64>) -> Loss {
+        Loss {
             topic: "t".to_owned(),
             topic_id: TopicId::default(),
             partition,
-            time_ms: offsets.end,
+            found_ms: offsets.end,
+            is_merged: false,
             offsets,
-            cause: MissedCause::Removed,
+            cause: LossCause::Removed,
         }
+    }
+
+    #[test]
+    fn a_loss_is_stored_as_earlier_releases_store_it() {
+        let stored = concat!(
+            r#"{"topic":"t","topic_id":"00000000-0000-0000-0000-000000000000","#,
+            r#""partition":1,"offsets":{"start":5,"end":9},"cause":"removed","time_ms":9}"#
+        );
+        assert_eq!(serde_json::to_string(&missed(1, 5..9)).unwrap(), stored);
+        assert_eq!(
+            serde_json::from_str::<Loss>(stored).unwrap(),
+            missed(1, 5..9)
+        );
     }
 
     #[test]

@@ -7,7 +7,8 @@ use ottla_client::cluster::Cluster;
 use ottla_client::error::Outcome;
 use ottla_platform::wall_ms;
 use ottla_protocol::link::LOSSES;
-use ottla_service::{Context, CopyKind, Failure, Job, JobHandle, Loss, Next, Reporter};
+use ottla_protocol::loss::Loss;
+use ottla_service::{Context, CopyKind, Failure, Job, JobHandle, Next, Reporter};
 
 use super::Node;
 use crate::admin::stored;
@@ -17,19 +18,24 @@ use crate::gaps::{self, Gap};
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Stores a gap, and forgets those of purged topics. Returns false if the gap was known.
-pub(super) fn store(node: &dyn Node, here: &mut Cluster, new: &Gap) -> Outcome<bool> {
+pub(super) fn store(node: &dyn Node, here: &mut Cluster, new: &Loss) -> Outcome<bool> {
     let (known, mut others): (Vec<_>, Vec<_>) = gaps::parse(&node.losses())
         .into_iter()
-        .partition(|gap| gap.is_of_same_partition(new) && gap.missed == new.missed);
+        .partition(|gap| gap.is_of_same_partition(new) && gap.cause == new.cause);
     let Some(wanted) = gaps::add(&known, new) else {
         return Ok(false);
     };
     others.retain(|gap| node.is_purged(gap.topic_id));
-    let is_replaced = |gap: &&Gap| wanted.iter().all(|one| one.key() != gap.key());
+    let is_replaced = |gap: &&Loss| wanted.iter().all(|one| gaps::key(one) != gaps::key(gap));
     let removed = known.iter().filter(is_replaced).chain(&others);
-    let removed = removed.map(|gap| (gap.key(), None));
+    let removed = removed.map(|gap| (gaps::key(gap), None));
     let added = wanted.iter().filter(|gap| !known.contains(gap));
-    let added = added.map(|gap| (gap.key(), serde_json::to_string(gap).ok()));
+    let added = added.map(|gap| {
+        (
+            gaps::key(gap),
+            serde_json::to_string(&Gap(gap.clone())).ok(),
+        )
+    });
     stored::change(here, LOSSES, removed.chain(added))?;
     Ok(true)
 }
@@ -39,7 +45,7 @@ pub(super) fn of_link(node: &dyn Node, name: &str) -> Vec<Gap> {
     let all = gaps::parse(&node.losses());
     let promoted = all.first().and_then(|_| node.link(name));
     let promoted = promoted.filter(|link| link.state.has_ended());
-    let is_of_link = |gaps: &&[Gap]| {
+    let is_of_link = |gaps: &&[Loss]| {
         node.topic(gaps[0].topic_id)
             .is_some_and(|topic| match link_of(topic.mark()) {
                 Some(link) => link == name,
@@ -47,7 +53,12 @@ pub(super) fn of_link(node: &dyn Node, name: &str) -> Vec<Gap> {
             })
     };
     let topics = all.chunk_by(|one, next| one.topic_id == next.topic_id);
-    topics.filter(is_of_link).flatten().cloned().collect()
+    topics
+        .filter(is_of_link)
+        .flatten()
+        .cloned()
+        .map(Gap)
+        .collect()
 }
 
 /// Starts the job that reports the gaps to the board, if there are any.
@@ -71,7 +82,7 @@ struct Reporting {
 impl Job for Reporting {
     fn step(&mut self, context: &Context) -> Result<Next, Failure> {
         let all = gaps::parse(&self.node.losses());
-        let partitions = all.chunk_by(Gap::is_of_same_partition);
+        let partitions = all.chunk_by(Loss::is_of_same_partition);
         let losses = partitions.filter_map(|gaps| lasting(&*self.node, gaps));
         context.reporter.set_losses(losses.flatten().collect());
         drop(self.first_check.take());
@@ -81,14 +92,9 @@ impl Job for Reporting {
 
 /// Returns the losses of one partition, if this broker has a replica of it. Followers report them
 /// too, so that a change of leader hides none.
-fn lasting(node: &dyn Node, gaps: &[Gap]) -> Option<Vec<Loss>> {
+fn lasting(node: &dyn Node, gaps: &[Loss]) -> Option<Vec<Loss>> {
     let start = node.log_start_offset(gaps[0].topic_id, gaps[0].partition)?;
     let retention_ms = node.topic(gaps[0].topic_id)?.retention_ms();
-    let losses = gaps::lasting(gaps, start, retention_ms, wall_ms()).map(|gap| Loss {
-        topic: gap.topic.as_str().into(),
-        topic_id: gap.topic_id,
-        partition: gap.partition,
-        offsets: gap.offsets.clone(),
-    });
-    Some(losses.collect())
+    let losses = gaps::lasting(gaps, start, retention_ms, wall_ms());
+    Some(losses.cloned().collect())
 }

@@ -1,11 +1,11 @@
 //! What a broker knows about one topic's table, and when its next commit is overdue.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_client::error::{Error, Reason};
 use ottla_protocol::health::{TABLES_HAVE_ERRORS, TABLES_LOSE_KEYS, TABLES_MAY_DIFFER};
-use ottla_service::{Loss, Remark};
+use ottla_protocol::loss::Loss;
+use ottla_service::Remark;
 
 use super::Topic;
 use crate::doubts::Doubts;
@@ -68,11 +68,8 @@ impl Status {
     pub(super) fn note_head(&mut self, head: &Head, properties: &Properties) {
         self.head = Some(head.id());
         self.needed = properties.position.resume();
-        let losses = properties.missing.iter().map(|(partition, offsets)| Loss {
-            topic: Arc::clone(&self.topic.name),
-            topic_id: self.topic.id,
-            partition: *partition,
-            offsets: offsets.clone(),
+        let losses = properties.missing.iter().map(|(partition, offsets)| {
+            Loss::new(&self.topic.name, self.topic.id, *partition, offsets.clone())
         });
         self.losses = losses.collect();
         let errors = head

@@ -103,14 +103,14 @@ fn a_new_generation_misses_the_records_from_after_the_time_of_the_last_backup() 
         let now = goal.manifest.topics[0].offsets(0);
         let facts = BrokerFacts::default();
         let losses = goal.losses(&catalog, &task, last.topics.first(), now, &facts, &[]);
-        let missed = goal.missed(&task, expected, MissedCause::Removed);
+        let missed = goal.missed(&task, expected, LossCause::Removed);
         assert_eq!(losses.unwrap(), [missed]);
     }
 }
 
 #[test]
 fn a_new_branch_misses_the_lost_records_that_its_cluster_had_not_backed_up() {
-    let missed = |cause: owner::Cause, lost: MissedCause, lost_to: i64| {
+    let missed = |cause: owner::Cause, lost: LossCause, lost_to: i64| {
         let store = Fake::immediate("/archive").store("command");
         let first = Catalog::open_for(store.clone(), "cluster").unwrap();
         let id = uuid::Builder::from_unix_timestamp_millis(1000, &[0; 10]);
@@ -143,7 +143,7 @@ fn a_new_branch_misses_the_lost_records_that_its_cluster_had_not_backed_up() {
         let path = |name: &Name| format!("{}/{name}", folder(task.of()));
         let mut log_start = 0;
         let mut bounds = Bounds::default();
-        if lost == MissedCause::Removed {
+        if lost == LossCause::Removed {
             log_start = lost_to;
             let hole = Name {
                 generation,
@@ -180,7 +180,7 @@ fn a_new_branch_misses_the_lost_records_that_its_cluster_had_not_backed_up() {
         let found = goal.manifest.missed.iter();
         Vec::from_iter(found.map(|it| (it.offsets.clone(), it.cause)))
     };
-    for (lost, to) in [(MissedCause::Removed, 6), (MissedCause::Compacted, 4)] {
+    for (lost, to) in [(LossCause::Removed, 6), (LossCause::Compacted, 4)] {
         assert_eq!(missed(owner::Cause::Conflict, lost, to), [(2..to, lost)]);
         assert!(missed(owner::Cause::Conflict, lost, 2).is_empty());
         // The earlier branch is that of another cluster.
@@ -225,10 +225,10 @@ fn removed_records_that_no_backup_lists_are_missed_if_a_truncation_may_have_repl
         found.retain(|it| !it.offsets.is_empty());
         Vec::from_iter(found.into_iter().map(|it| (it.offsets, it.cause)))
     };
-    assert_eq!(losses(6, false), [(4..6, MissedCause::Removed)]);
-    let both = [(1..4, MissedCause::Truncated), (4..6, MissedCause::Removed)];
+    assert_eq!(losses(6, false), [(4..6, LossCause::Removed)]);
+    let both = [(1..4, LossCause::Truncated), (4..6, LossCause::Removed)];
     assert_eq!(losses(6, true), both);
-    assert_eq!(losses(3, true), [(1..3, MissedCause::Truncated)]);
+    assert_eq!(losses(3, true), [(1..3, LossCause::Truncated)]);
 }
 
 #[test]
@@ -309,10 +309,10 @@ fn a_mirror_misses_what_the_copied_follower_has_compacted_beyond_its_leader() {
         found.retain(|it| !it.offsets.is_empty());
         Vec::from_iter(found.into_iter().map(|it| (it.offsets, it.cause)))
     };
-    assert_eq!(missed(Some(2)), [(0..6, MissedCause::Compacted)]);
+    assert_eq!(missed(Some(2)), [(0..6, LossCause::Compacted)]);
     // The source may have compacted the rest.
-    assert_eq!(missed(Some(6)), [(0..2, MissedCause::Compacted)]);
-    assert_eq!(missed(None), [(0..2, MissedCause::Compacted)]);
+    assert_eq!(missed(Some(6)), [(0..2, LossCause::Compacted)]);
+    assert_eq!(missed(None), [(0..2, LossCause::Compacted)]);
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use ottla_protocol::loss::{Loss, LossCause};
 use ottla_storage::archive::{IndexName, checksum, folder, index_folder};
 use ottla_store::Store;
 use ottla_store::fake::Fake;
@@ -9,7 +10,7 @@ use ottla_store::owner::{Claim, Move, Record};
 use uuid::Uuid;
 
 use super::*;
-use crate::format::{Kind, Missed, MissedCause, Name, PartitionOffsets, Seal};
+use crate::format::{Kind, Name, PartitionOffsets, Seal};
 use crate::prune::{prune, remove_branch};
 use crate::settings::Settings;
 
@@ -355,13 +356,14 @@ fn the_tier_of_a_lost_cluster_goes_with_its_branch_unless_it_was_attached() {
 #[test]
 fn a_cluster_keeps_the_losses_of_its_earlier_branch_until_that_is_removed() {
     let mut archive = Archive::new();
-    let loss = Missed {
+    let loss = Loss {
         topic: "events".to_owned(),
         topic_id: id(1),
         partition: 0,
         offsets: 10..20,
-        cause: MissedCause::Removed,
-        time_ms: 120,
+        cause: LossCause::Removed,
+        found_ms: 120,
+        is_merged: false,
     };
     let manifest = Manifest {
         time_ms: 120,

@@ -19,6 +19,7 @@ use ottla_client::mirror::BatchRange;
 use ottla_client::state::bounds_of;
 use ottla_platform::{now, wall_ms};
 use ottla_protocol::continuity::{self, Comparison, Continuity, Epochs, Evidence, Position};
+use ottla_protocol::loss::{Loss, LossCause};
 use ottla_protocol::mirror::starting_at;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_service::Failure;
@@ -30,7 +31,7 @@ use crate::definition::{
     CHECKED_PREFIX, FIRST_FETCH_PREFIX, Link, MISSED_PREFIX, STOPPED_PREFIX, State,
     TRUNCATED_PREFIX,
 };
-use crate::gaps::{self, Gap, Missed};
+use crate::gaps::{self, Gap};
 use crate::layout::{Layout, Leader, LocalTopic, stored_stop};
 use crate::report::{Health, Progress, failed, retrying};
 use crate::run::losses;
@@ -135,7 +136,7 @@ impl Copier {
             }
             // The offsets from the copy's end on are left to `check_retention`.
             Continuity::Gap(offsets) if offsets.start.0 < end => {
-                let gap = gap(at, topic, Missed::Replacements, offsets.start.0..end);
+                let gap = gap(at, topic, LossCause::Truncated, offsets.start.0..end);
                 let gap = self.with_open_transactions(at, gap)?;
                 losses::store(&*self.run.node, &mut self.here, &gap)?;
             }
@@ -280,7 +281,7 @@ impl Copier {
         };
         let offsets = from..range.from;
         if !offsets.is_empty() {
-            let gap = gap(at, topic, Missed::Replacements, offsets);
+            let gap = gap(at, topic, LossCause::Truncated, offsets);
             let gap = self.with_open_transactions(at, gap)?;
             losses::store(&*self.run.node, &mut self.here, &gap)?;
         }
@@ -473,17 +474,17 @@ impl Copier {
         let Some(from) = from.filter(|from| *from < range.end) else {
             return Ok(());
         };
-        let gap = gap(at, topic, Missed::Records, from..range.end);
+        let gap = gap(at, topic, LossCause::Removed, from..range.end);
         let gap = self.with_open_transactions(at, gap)?;
         if losses::store(&*self.run.node, &mut self.here, &gap)? {
-            self.note_loss(at, topic, "offsets", &gap.to_string())?;
+            self.note_loss(at, topic, "offsets", &Gap(gap).to_string())?;
         }
         Ok(())
     }
 
     /// Extends a gap back to the first record of the copy's open transactions. Their markers may
     /// be in the gap, so the copy may never show them although they were committed.
-    fn with_open_transactions(&mut self, at: &At, mut gap: Gap) -> Outcome<Gap> {
+    fn with_open_transactions(&mut self, at: &At, mut gap: Loss) -> Outcome<Loss> {
         if let Some(first) = self.first_open_offset(at)?
             && first < gap.offsets.start
         {
@@ -569,7 +570,7 @@ impl Copier {
         // A mere doubt is only noted, because any restart can cause one.
         if is_sure {
             let end = purged_below.unwrap_or(range.high_watermark);
-            let gap = gap(at, topic, Missed::Tombstones, from..end);
+            let gap = gap(at, topic, LossCause::Compacted, from..end);
             losses::store(&*self.run.node, &mut self.here, &gap)?;
         }
         let loss = format!("{}-{} may lack tombstones {why}", at.0, at.1);
@@ -707,12 +708,12 @@ fn was_truncated(link: &Link, at: &At, topic: &LocalTopic) -> bool {
     !keys.is_empty() && keys.contains_key(&key_of(at, topic))
 }
 
-pub(super) fn gap(at: &At, topic: &LocalTopic, missed: Missed, offsets: Range<i64>) -> Gap {
-    Gap {
+pub(super) fn gap(at: &At, topic: &LocalTopic, cause: LossCause, offsets: Range<i64>) -> Loss {
+    Loss {
         topic: topic.name.clone(),
         topic_id: topic.id,
         partition: at.1,
-        missed,
+        cause,
         offsets,
         is_merged: false,
         found_ms: wall_ms(),

@@ -10,13 +10,14 @@ use std::time::{Duration, Instant};
 use ottla_client::cluster::offsets::At;
 use ottla_client::error::Outcome;
 use ottla_client::mirror::BatchRange;
-use ottla_client::state::{LinkGap, positions_of};
+use ottla_client::state::positions_of;
 use ottla_platform::now;
+use ottla_protocol::loss::{Loss, LossCause};
 
 use super::check::gap;
 use super::{Copier, Share};
 use crate::definition::Link;
-use crate::gaps::{self, Gap, Missed};
+use crate::gaps::{self, Gap};
 use crate::layout::{Layout, Leader, LocalTopic};
 use crate::report::failed;
 use crate::run::losses;
@@ -30,7 +31,7 @@ pub(super) struct SourceGaps {
     asked: Option<Leader>,
     /// When to ask again without new records. It is set only if the source is a mirror.
     ask_at: Option<Instant>,
-    gaps: Vec<LinkGap>,
+    gaps: Vec<Loss>,
     /// The gaps that are stored, or that the copy does not have.
     handled: Vec<Range<i64>>,
 }
@@ -117,13 +118,13 @@ impl Copier {
             if source.ask_at.is_none() && theirs.found_ms < link.created_ms {
                 from = from.max(range.from);
             }
-            let ours = gap(at, topic, Missed::Inherited, from..theirs.offsets.end);
+            let ours = gap(at, topic, LossCause::Link, from..theirs.offsets.end);
             let node = &*self.run.node;
             // The link has found a gap itself if the source's log starts after it.
-            let covers = |known: &Gap| known.is_of_same_partition(&ours) && known.covers(&ours);
+            let covers = |known: &Loss| known.is_of_same_partition(&ours) && known.covers(&ours);
             if !ours.offsets.is_empty() && !gaps::parse(&node.losses()).iter().any(covers) {
                 losses::store(node, &mut self.here, &ours)?;
-                tracing::warn!(link = link.name, "{ours}");
+                tracing::warn!(link = link.name, "{}", Gap(ours));
             }
             source.handled.push(theirs.offsets.clone());
         }

@@ -8,9 +8,10 @@ use ottla_client::cluster::{Cluster, accepted, topic_name};
 use ottla_client::health::find_problems;
 use ottla_client::state::Remote;
 use ottla_link::admin;
-use ottla_link::gaps::Missed;
+use ottla_link::gaps::Gap;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::health::COPIES_UNCHECKED;
+use ottla_protocol::loss::LossCause;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::private_tags::REPORT_TAG;
@@ -331,12 +332,12 @@ impl Operator {
         }
         let name = link_name(side);
         if admin::names(cluster)?.contains(&name) {
-            for gap in admin::status(cluster, &name)?.gaps {
+            for Gap(gap) in admin::status(cluster, &name)?.gaps {
                 self.shared.oracle.lock().note_link_gap(LinkGap {
-                    kind: match gap.missed {
-                        Missed::Records => GapKind::Removed,
-                        Missed::Inherited => GapKind::Inherited,
-                        Missed::Tombstones | Missed::Replacements => GapKind::Doubt,
+                    kind: match gap.cause {
+                        LossCause::Removed | LossCause::Undecided => GapKind::Removed,
+                        LossCause::Link => GapKind::Inherited,
+                        LossCause::Compacted | LossCause::Truncated => GapKind::Doubt,
                     },
                     found_ms: gap.found_ms,
                     loss: Loss {
