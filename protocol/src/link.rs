@@ -44,6 +44,16 @@ pub fn frozen_mark(link: &str) -> String {
     format!("link:{link}+new:")
 }
 
+/// What follows the link's name in the `ottla.mirror.of` of a topic that goes back to its source.
+pub const RETURNED: &str = "+returned";
+
+/// Whether this `ottla.mirror.of` is that of a topic that goes back to its source. Such a topic
+/// refuses producers, but is no mirror, so its open transactions can still end.
+pub fn is_returned(mark: &str) -> bool {
+    let link = mark.trim().strip_suffix(':');
+    link.is_some_and(|it| it.starts_with("link:") && it.ends_with(RETURNED))
+}
+
 /// Splits the value of [`OWN_KEYS`].
 pub fn own_keys(listed: &str) -> impl Iterator<Item = &str> {
     let keys = listed.split(',').map(str::trim);

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_protocol::link::is_returned;
 use ottla_protocol::mirror::MIRROR_OF;
 use ottla_protocol::types::LeaderEpoch;
 
@@ -20,7 +21,7 @@ const NEVER_MIRRORS: [&str; 3] = [
 ];
 
 fn makes_mirror(name: &str, value: &str) -> bool {
-    name == MIRROR_OF && !value.trim().is_empty()
+    name == MIRROR_OF && !value.trim().is_empty() && !is_returned(value)
 }
 
 /// Returns the initial leader epoch for new partitions of a topic with this configuration.

@@ -151,6 +151,8 @@ with_blank! {
         /// The topic is being restored. Retention and compaction are suspended until the restore
         /// ends.
         pub is_being_restored: bool,
+        /// The topic goes back to the source of its link, and refuses producers.
+        pub is_returned: bool,
         pub state_index: bool,
         pub state_snapshot_count: i32,
         pub state_snapshot_interval_ms: i64,

@@ -176,7 +176,7 @@ impl Partition {
             if first.is_none() && last_ms >= marker.stamp_ms {
                 marker.stamp_ms = None;
             }
-            let is_needless = inner.is_mirror() && first.is_none();
+            let is_needless = (inner.is_mirror() || inner.config.is_returned) && first.is_none();
             let known = is_needless
                 || entry.is_some_and(|entry| match epochs {
                     Epochs::OneEach => entry.epoch >= marker.producer_epoch,

@@ -814,6 +814,9 @@ impl Inner {
         if !self.takes_producers() {
             return Err(self.closed_to(origin));
         }
+        if self.config.is_returned && origin.is_client() {
+            return Err(PartitionError::Mirror);
+        }
         let by_all = wait.is_none_or(LazyWait::is_for_all);
         if by_all && (wait.is_some() || !origin.is_client()) {
             self.check_enough()?;
@@ -846,6 +849,7 @@ impl Inner {
     fn may_write_ahead(&self, by_all: bool) -> bool {
         self.check_leads().is_ok()
             && self.takes_producers()
+            && !self.config.is_returned
             && (!by_all || self.check_enough().is_ok())
     }
 

@@ -294,7 +294,10 @@ pub const TOPIC_KEYS: &[Key] = &[
          copied transactions.",
     )
     .grammar(mirror_source)
-    .sets_topic(|t, v| t.is_being_restored = v.text().starts_with("restore:")),
+    .sets_topic(|t, v| {
+        t.is_being_restored = v.text().starts_with("restore:");
+        t.is_returned = ottla_protocol::link::is_returned(v.text());
+    }),
     text(
         ottla_protocol::link::OWN_KEYS,
         "",
