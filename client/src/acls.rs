@@ -17,6 +17,11 @@ const FILTERS_MAX: usize = 100;
 
 /// Returns all ACLs of the cluster, sorted.
 pub fn describe(cluster: &mut Cluster) -> Outcome<Vec<Acl>> {
+    describe_on(cluster, None)
+}
+
+/// Like [`describe`], as far as one broker knows, if one is given.
+pub fn describe_on(cluster: &mut Cluster, broker: Option<i32>) -> Outcome<Vec<Acl>> {
     let request = DescribeAclsRequest::default()
         .with_resource_type_filter(ANY)
         .with_resource_name_filter(None)
@@ -25,7 +30,10 @@ pub fn describe(cluster: &mut Cluster) -> Outcome<Vec<Acl>> {
         .with_host_filter(None)
         .with_operation(ANY)
         .with_permission_type(ANY);
-    let response = cluster.on_controller(|_| request)?;
+    let response = match broker {
+        Some(id) => cluster.on_broker(id, i16::MAX, |_| request)?,
+        None => cluster.on_controller(|_| request)?,
+    };
     accepted(
         "cannot list ACLs",
         response.error_code,

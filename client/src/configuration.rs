@@ -4,6 +4,10 @@ use std::collections::BTreeMap;
 
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::describe_configs_response::DescribeConfigsResult;
+use ottla_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use ottla_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 
 use crate::cluster::{Cluster, accepted, str_bytes};
 use crate::error::{ErrorKind, Outcome};
@@ -11,6 +15,7 @@ use crate::error::{ErrorKind, Outcome};
 const RESOURCE_TOPIC: i8 = 2;
 const RESOURCE_BROKER: i8 = 4;
 pub(crate) const RESOURCE_GROUP: i8 = 32;
+const TOPICS_PER_REQUEST: usize = 200;
 const OPERATION_SET: i8 = 0;
 const OPERATION_DELETE: i8 = 1;
 pub const SOURCE_TOPIC: i8 = 1;
@@ -64,6 +69,30 @@ impl Resource<'_> {
         }
     }
 
+    fn altered(&self, changed: &Changed) -> AlterConfigsResource {
+        let configs = changed.iter().map(|(key, value)| {
+            AlterableConfig::default()
+                .with_name(str_bytes(key))
+                .with_config_operation(value.as_ref().map_or(OPERATION_DELETE, |_| OPERATION_SET))
+                .with_value(value.as_deref().map(str_bytes))
+        });
+        AlterConfigsResource::default()
+            .with_resource_type(self.kind())
+            .with_resource_name(str_bytes(&self.name()))
+            .with_configs(configs.collect())
+    }
+
+    fn result(&self, result: AlterConfigsResourceResponse) -> Outcome {
+        let doing = format!("changing {}", self.shown());
+        accepted(&doing, result.error_code, result.error_message).map_err(|mut fault| {
+            // This includes read-only keys, for which Kafka returns INVALID_REQUEST.
+            if fault.kind == ErrorKind::Other {
+                fault.kind = ErrorKind::InvalidInput;
+            }
+            fault
+        })
+    }
+
     /// Sends a request about a broker to that broker, and any other request to the controller.
     /// A client of the controllers cannot reach the brokers, and asks a controller about them.
     fn ask<R>(&self, cluster: &mut Cluster, build: impl FnOnce(i16) -> R) -> Outcome<R::Response>
@@ -89,28 +118,29 @@ pub fn change(
     validate_only: bool,
     cluster: &mut Cluster,
 ) -> Outcome {
-    let configs = changed.iter().map(|(key, value)| {
-        api::incremental_alter_configs_request::AlterableConfig::default()
-            .with_name(str_bytes(key))
-            .with_config_operation(value.as_ref().map_or(OPERATION_DELETE, |_| OPERATION_SET))
-            .with_value(value.as_deref().map(str_bytes))
-    });
-    let altered = api::incremental_alter_configs_request::AlterConfigsResource::default()
-        .with_resource_type(resource.kind())
-        .with_resource_name(str_bytes(&resource.name()))
-        .with_configs(configs.collect());
     let request = api::IncrementalAlterConfigsRequest::default()
-        .with_resources(vec![altered])
+        .with_resources(vec![resource.altered(changed)])
         .with_validate_only(validate_only);
-    let doing = format!("changing {}", resource.shown());
-    for result in resource.ask(cluster, |_version| request)?.responses {
-        accepted(&doing, result.error_code, result.error_message).map_err(|mut fault| {
-            // This includes read-only keys, for which Kafka returns INVALID_REQUEST.
-            if fault.kind == ErrorKind::Other {
-                fault.kind = ErrorKind::InvalidInput;
-            }
-            fault
-        })?;
+    let results = resource.ask(cluster, |_version| request)?.responses;
+    results.into_iter().try_for_each(|one| resource.result(one))
+}
+
+/// Changes many topics with few requests. After an error, any of them may have been changed.
+pub fn change_topics(
+    changes: &[(&str, Changed)],
+    validate_only: bool,
+    cluster: &mut Cluster,
+) -> Outcome {
+    for some in changes.chunks(TOPICS_PER_REQUEST) {
+        let altered = some
+            .iter()
+            .map(|(name, changed)| Resource::Topic(name).altered(changed));
+        let request = api::IncrementalAlterConfigsRequest::default()
+            .with_resources(altered.collect())
+            .with_validate_only(validate_only);
+        for result in cluster.on_controller(|_version| request)?.responses {
+            Resource::Topic(&result.resource_name.clone()).result(result)?;
+        }
     }
     Ok(())
 }

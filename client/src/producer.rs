@@ -36,7 +36,7 @@ use verdict::BatchResult;
 
 /// The highest Produce version used. It identifies topics by name, because this client does not
 /// track topic ids.
-const PRODUCE_VERSION_MAX: i16 = 11;
+pub(crate) const PRODUCE_VERSION_MAX: i16 = 11;
 /// The default time limit of a send. It exceeds the timeout of one attempt, so that there is time
 /// to retry after a leader has stopped responding.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(15);
@@ -481,7 +481,7 @@ impl Producer {
     }
 }
 
-fn built(batch: &BatchBuilder) -> Outcome<Bytes> {
+pub(crate) fn built(batch: &BatchBuilder) -> Outcome<Bytes> {
     let batch = batch.build().map_err(|error| {
         let what = "cannot build a record batch";
         Error::new(Reason::BatchBuildFailed, ErrorKind::Other, what).why(error.to_string())
@@ -490,7 +490,7 @@ fn built(batch: &BatchBuilder) -> Outcome<Bytes> {
 }
 
 /// Returns the next sequence number, which wraps from `i32::MAX` to 0.
-fn sequence_after(sequence: i32, records: usize) -> i32 {
+pub(crate) fn sequence_after(sequence: i32, records: usize) -> i32 {
     ((i64::from(sequence) + records as i64) % (1 << 31)) as i32
 }
 

@@ -1,9 +1,9 @@
 //! `ottla transaction`: lists and describes transactions, and aborts hanging ones.
 
 use clap::{Args, Subcommand};
-use ottla_admin::transactions;
 use ottla_client::cluster::offsets::At;
 use ottla_client::cluster::{Cluster, accepted, topic_name};
+use ottla_client::transactions;
 use ottla_protocol::messages as api;
 
 use crate::arguments::ClientArgs;

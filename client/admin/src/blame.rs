@@ -8,6 +8,7 @@ use ottla_client::cluster::Cluster;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::record::Text;
 use ottla_client::record::brief::quoted;
+use ottla_client::transactions;
 use ottla_client::value_codec::ValueCodec;
 use ottla_state::query::Writer;
 use ottla_state::topic::ResolvedCut;
@@ -16,7 +17,6 @@ use serde_json::{Value, json};
 
 use crate::json::{is_same, leaves};
 use crate::json_memory::check_fields;
-use crate::transactions;
 use crate::version::{ORIGINS_LEVEL, Version};
 
 /// At least this many of the most recently removed fields are listed.

@@ -24,7 +24,6 @@ pub mod placement;
 pub mod selection;
 pub mod stalls;
 pub mod tiers;
-pub mod transactions;
 pub mod trim;
 pub mod users;
 mod version;

@@ -21,14 +21,19 @@ impl Cluster {
     /// value are omitted.
     pub fn topics_config(&mut self, topics: &[String], key: &str) -> BTreeMap<String, String> {
         let response = self.any(|_version| request(RESOURCE_TOPIC, topics, key));
-        let results = response
-            .map(|response| response.results)
-            .unwrap_or_default();
-        let reported = results.into_iter().filter_map(|result| {
-            let value = result.configs.into_iter().next()?.value?;
-            Some((result.resource_name.to_string(), value.to_string()))
-        });
-        reported.collect()
+        response.map(by_topic).unwrap_or_default()
+    }
+
+    /// Like [`Cluster::topics_config`], as far as one broker knows.
+    pub fn topics_config_on(
+        &mut self,
+        node_id: i32,
+        topics: &[String],
+        key: &str,
+    ) -> Outcome<BTreeMap<String, String>> {
+        let request = request(RESOURCE_TOPIC, topics, key);
+        self.on_broker(node_id, i16::MAX, |_version| request)
+            .map(by_topic)
     }
 
     /// Returns the value of a broker's key, or `None` if the broker does not know or report it.
@@ -53,6 +58,14 @@ fn request(kind: i8, names: &[impl AsRef<str>], key: &str) -> api::DescribeConfi
             .with_configuration_keys(Some(vec![str_bytes(key)]))
     });
     api::DescribeConfigsRequest::default().with_resources(resources.collect())
+}
+
+fn by_topic(response: api::DescribeConfigsResponse) -> BTreeMap<String, String> {
+    let reported = response.results.into_iter().filter_map(|result| {
+        let value = result.configs.into_iter().next()?.value?;
+        Some((result.resource_name.to_string(), value.to_string()))
+    });
+    reported.collect()
 }
 
 fn value(response: &api::DescribeConfigsResponse, key: &str) -> Option<String> {

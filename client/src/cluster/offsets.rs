@@ -77,6 +77,16 @@ impl Cluster {
         leaders: &Leaders,
         asked: &BTreeMap<At, i64>,
     ) -> Outcome<BTreeMap<At, i64>> {
+        self.list_offsets_as(-1, self.isolation_level, leaders, asked)
+    }
+
+    pub(crate) fn list_offsets_as(
+        &mut self,
+        replica_id: i32,
+        isolation_level: i8,
+        leaders: &Leaders,
+        asked: &BTreeMap<At, i64>,
+    ) -> Outcome<BTreeMap<At, i64>> {
         let mut found = BTreeMap::new();
         let version_max = match asked.values().any(|time| *time <= EARLIEST_LOCAL) {
             true => LIST_OFFSETS_VERSION_OF_TIERS,
@@ -94,8 +104,8 @@ impl Cluster {
                     .with_partitions(all)
             });
             let request = api::ListOffsetsRequest::default()
-                .with_isolation_level(self.isolation_level)
-                .with_replica_id(api::BrokerId(-1))
+                .with_isolation_level(isolation_level)
+                .with_replica_id(api::BrokerId(replica_id))
                 .with_topics(topics.collect());
             let response = self.on_broker(leader, version_max, |_version| request)?;
             for topic in &response.topics {

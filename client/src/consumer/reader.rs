@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use ottla_protocol::batch::RecordBatchView;
+use ottla_protocol::batch::{Compression, RecordBatchView};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
 use ottla_protocol::record::{RecordLimits, Records};
@@ -91,6 +91,8 @@ pub struct Reader {
     pub cluster: Cluster,
     /// A record of a transaction has been returned.
     pub has_read_transactions: bool,
+    /// For each topic, the codec of the last compressed batch with which a response began.
+    pub compressions: BTreeMap<String, Compression>,
     spans: BTreeMap<At, Span>,
     leaders: Leaders,
     reading: ReaderOptions,
@@ -112,6 +114,7 @@ impl Reader {
         Self {
             cluster,
             has_read_transactions: false,
+            compressions: BTreeMap::new(),
             spans: BTreeMap::new(),
             leaders: Leaders::new(),
             reading,
@@ -342,6 +345,11 @@ impl Reader {
                 }
                 let aborted = Aborted::of(partition, self.reading.read_committed);
                 if let Some(data) = &partition.records {
+                    let first = RecordBatchView::parse(data).ok();
+                    let codec = first.and_then(|batch| batch.header().compression().ok());
+                    if let Some(codec) = codec.filter(|it| *it != Compression::None) {
+                        self.compressions.insert(name.to_owned(), codec);
+                    }
                     self.has_read_transactions |=
                         unpack(name, index, data, span, aborted, left, into)?;
                 }

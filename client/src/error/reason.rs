@@ -95,6 +95,10 @@ reasons! {
     LinkTimedOut = "E2018",
     LinkSourceUnreachable = "E2019",
     LinkStopped = "E2020",
+    LogMoved = "E2030",
+    WritesNotStopped = "E2031",
+    ReturnRefused = "E2032",
+    SourceWritten = "E2033",
     // Archives and backups.
     InvalidArchiveUrl = "E2040",
     StoreFailed = "E2041",

@@ -14,7 +14,7 @@ use ottla_protocol::types::Offset;
 use super::{BatchRange, MIRROR_OF, VERSION_MAX, named, no_leader};
 use crate::cluster::offsets::{At, Leaders, by_leader};
 use crate::cluster::{Cluster, error_text, topic_name};
-use crate::configuration::{self, Resource};
+use crate::configuration::{self, Changed};
 use crate::error::{Error, ErrorKind, Outcome, Reason};
 use crate::retry::Backoff;
 
@@ -95,13 +95,19 @@ impl Cluster {
     /// Converts a mirror to an ordinary topic, and waits until its leaders have aborted the open
     /// transactions. Has no effect on an ordinary topic.
     pub fn release(&mut self, topic: &str) -> Outcome {
-        Backoff::within(self.timeout()).retry(Error::is_retriable, || self.try_release(topic))
+        self.release_all(&[topic.to_owned()].into())
     }
 
-    fn try_release(&mut self, topic: &str) -> Outcome {
-        let leaders = self.leaders(&[topic.to_owned()].into())?;
-        let without = [(MIRROR_OF.to_owned(), None)].into();
-        configuration::change(&Resource::Topic(topic), &without, false, self)?;
+    /// Like [`Cluster::release`], for many topics at once.
+    pub fn release_all(&mut self, topics: &BTreeSet<String>) -> Outcome {
+        Backoff::within(self.timeout()).retry(Error::is_retriable, || self.try_release(topics))
+    }
+
+    fn try_release(&mut self, topics: &BTreeSet<String>) -> Outcome {
+        let leaders = self.leaders(topics)?;
+        let without = Changed::from([(MIRROR_OF.to_owned(), None)]);
+        let changes = Vec::from_iter(topics.iter().map(|it| (it.as_str(), without.clone())));
+        configuration::change_topics(&changes, false, self)?;
         let orders = leaders
             .keys()
             .map(|at| (at, (Order::GetEndIfReleased, Bytes::new())));

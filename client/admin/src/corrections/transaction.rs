@@ -29,7 +29,8 @@ pub fn warning_if_uncompacted(cluster: &mut Cluster, topic: &str) -> Option<Stri
 /// Aborts the transaction of a correction that was killed. It does nothing without the right to.
 pub(super) fn abort_unfinished(cluster: &mut Cluster, topic: &str) {
     let id = transactional_id(topic);
-    let open = crate::transactions::list(cluster, &["Ongoing".to_owned()]).unwrap_or_default();
+    let open =
+        ottla_client::transactions::list(cluster, &["Ongoing".to_owned()]).unwrap_or_default();
     if open.iter().any(|it| it.0 == id) {
         Transactions::start(cluster, &id, TIMEOUT_MS).ok();
     }

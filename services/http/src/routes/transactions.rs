@@ -3,8 +3,8 @@
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::Response;
-use ottla_admin::transactions;
 use ottla_client::error::ErrorKind;
+use ottla_client::transactions;
 use ottla_security::acl::{Operation, ResourceType};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

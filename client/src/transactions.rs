@@ -1,9 +1,10 @@
 //! Lists, describes and aborts transactions through their coordinators.
 
-use ottla_client::cluster::transactions::{TRANSACTION_KEY, Transactions};
-use ottla_client::cluster::{Cluster, accepted, str_bytes};
-use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_protocol::messages as api;
+
+use crate::cluster::transactions::{TRANSACTION_KEY, Transactions};
+use crate::cluster::{Cluster, accepted, str_bytes};
+use crate::error::{Error, ErrorKind, Outcome, Reason};
 
 /// Returns every transactional id with its producer id, state and coordinator.
 pub fn list(cluster: &mut Cluster, states: &[String]) -> Outcome<Vec<(String, i64, String, i32)>> {
