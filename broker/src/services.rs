@@ -3,6 +3,7 @@
 
 pub mod links;
 pub mod owners;
+pub mod recovery;
 pub mod schemas;
 pub mod stores;
 

@@ -1,4 +1,5 @@
-//! Asks a cluster whether it owns its stores, and makes it take one over.
+//! Asks a cluster whether it owns its stores, makes it take one over, and ends its wait for a
+//! restore.
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
@@ -6,7 +7,9 @@ use ottla_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use ottla_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
-use ottla_protocol::owner::{ARCHIVE, OWNERSHIP, RESOURCE_TYPE, TABLES, TAKE_OVER};
+use ottla_protocol::owner::{
+    ARCHIVE, ENDED, OWNERSHIP, RECOVERY, RESOURCE_TYPE, TABLES, TAKE_OVER,
+};
 use ottla_store::MarkerKind;
 use ottla_store::owner::{Ownership, Role};
 
@@ -24,6 +27,25 @@ pub fn store_name(kind: MarkerKind) -> &'static str {
 
 /// Returns `None` if the cluster does not use such a store, or is below feature level 2.
 pub fn ownership(cluster: &mut Cluster, kind: MarkerKind) -> Outcome<Option<Ownership>> {
+    Ok(read(cluster, kind, OWNERSHIP)?
+        .as_deref()
+        .map(Ownership::decode))
+}
+
+/// Returns whether the cluster is new, and holds its clients off until it is restored.
+pub fn awaits_restore(cluster: &mut Cluster) -> Outcome<bool> {
+    Ok(read(cluster, MarkerKind::Archive, RECOVERY)?.is_some())
+}
+
+/// Makes a cluster that [`awaits_restore`] serve its clients.
+pub fn end_wait(cluster: &mut Cluster) -> Outcome {
+    let doing = "ending the wait for a restore";
+    Backoff::within(cluster.timeout()).retry(Error::is_retriable, || {
+        set(cluster, MarkerKind::Archive, RECOVERY, ENDED, doing)
+    })
+}
+
+fn read(cluster: &mut Cluster, kind: MarkerKind, key: &str) -> Outcome<Option<String>> {
     let resource = DescribeConfigsResource::default()
         .with_resource_type(RESOURCE_TYPE)
         .with_resource_name(str_bytes(store_name(kind)))
@@ -36,12 +58,9 @@ pub fn ownership(cluster: &mut Cluster, kind: MarkerKind) -> Outcome<Option<Owne
     };
     let doing = "asking for the owner of a store";
     accepted(doing, result.error_code, result.error_message)?;
-    let row = result
-        .configs
-        .iter()
-        .find(|it| it.name.as_str() == OWNERSHIP);
+    let row = result.configs.iter().find(|it| it.name.as_str() == key);
     let text = row.and_then(|row| row.value.as_deref());
-    Ok(text.map(Ownership::decode))
+    Ok(text.map(str::to_owned))
 }
 
 /// Makes the cluster the only owner of a store. Returns its ownership, and whether it had to take
@@ -75,16 +94,20 @@ pub fn take_over(cluster: &mut Cluster, kind: MarkerKind) -> Outcome<(Ownership,
 }
 
 fn request(cluster: &mut Cluster, kind: MarkerKind, dispute: u32) -> Outcome {
+    let doing = format!("taking over the {}", store_name(kind));
+    set(cluster, kind, TAKE_OVER, &dispute.to_string(), &doing)
+}
+
+fn set(cluster: &mut Cluster, kind: MarkerKind, key: &str, value: &str, doing: &str) -> Outcome {
     // The default operation sets the key.
     let config = AlterableConfig::default()
-        .with_name(str_bytes(TAKE_OVER))
-        .with_value(Some(str_bytes(&dispute.to_string())));
+        .with_name(str_bytes(key))
+        .with_value(Some(str_bytes(value)));
     let resource = AlterConfigsResource::default()
         .with_resource_type(RESOURCE_TYPE)
         .with_resource_name(str_bytes(store_name(kind)))
         .with_configs(vec![config]);
     let request = api::IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    let doing = format!("taking over the {}", store_name(kind));
     let mut results = cluster.any(|_| request)?.responses.into_iter();
-    results.try_for_each(|one| accepted(&doing, one.error_code, one.error_message))
+    results.try_for_each(|one| accepted(doing, one.error_code, one.error_message))
 }

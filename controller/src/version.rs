@@ -82,6 +82,8 @@ impl Level {
     /// From this level on, a link may exclude topics, copy ACLs and quotas, and be altered, fenced
     /// and promoted in part.
     pub const MOVES: Level = Level(3);
+    /// From this level on, a new cluster that finds another's archive waits for a restore.
+    pub const RECOVERY: Level = Level(3);
     /// The highest level that this release supports.
     pub const NEWEST: Level = Level(3);
 

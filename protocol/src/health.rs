@@ -231,11 +231,23 @@ kinds! {
         | "The newest backups of {count} partitions cannot be restored"
         "the brokers copy the records again if their logs have them; if this lasts, run `ottla \
          backup verify`, and put the lost objects back";
+    ARCHIVE_INCOMPLETE "archive_incomplete" Degraded
+        "The backups lack settings that the brokers cannot read, so a restore would lack them too"
+        "put the brokers' own user into super.users, or remove the named cause";
+    ARCHIVE_OMITS "archive_omits" Remark
+        "A restore would not bring back everything that the cluster has"
+        "change ottla.archive.topics or ottla.archive.topics.exclude if a named topic is needed, \
+         and keep what you need to create the rest again";
     ARCHIVE_MISSED_RECORDS "archive_missed_records" Degraded
         "The archive has missed records of 1 partition"
         | "The archive has missed records of {count} partitions"
         "these records were removed before a backup had them, so no restore returns them; remove \
          the cause, then run `ottla cluster acknowledge-losses`";
+    AWAITS_RESTORE "awaits_restore" Degraded
+        "The cluster is new and waits for a restore, so clients cannot auto-create topics or use \
+         groups"
+        "to replace the archive's cluster, run `ottla backup take-over` and `ottla backup restore \
+         --attach`; to start empty instead, run `ottla backup release`";
     STORE_NOT_OWNED "store_not_owned" Degraded
         "The archive or the store of the tables belongs to another cluster, so nothing is written"
         "if this cluster replaces the other one for good, run `ottla backup take-over`; otherwise \

@@ -13,6 +13,7 @@ use ottla_service::{Condition, CopyKind, Failure, FailureKind, Finding, Subject}
 
 use crate::broker::Broker;
 use crate::services::links;
+use crate::services::recovery::{self, Wait};
 
 /// The maximum number of different hints in the next step of one problem.
 const HINTS_MAX: usize = 3;
@@ -36,10 +37,27 @@ pub(super) fn problems(broker: &Broker, image: &MetadataImage, now: Instant) -> 
     let of_kinds = COPY_KINDS.iter().map(|kind| of_progress(*kind, &findings));
     let mut problems = Vec::from_iter(of_kinds.flatten());
     problems.extend(losses::problems(&missed_in(&findings, image)));
+    problems.extend(awaited_restore(broker, image, &explained));
     problems.extend(unreleased_holds(broker, image));
     problems.extend(health::STORE_NOT_CONFIGURED.of(missing_keys(broker, image)));
     problems.extend(tables_without_url(broker, image));
     problems
+}
+
+/// Every new cluster waits for its first look at the archive, so that is reported only if it fails.
+fn awaited_restore(
+    broker: &Broker,
+    image: &MetadataImage,
+    failing: &BTreeSet<CopyKind>,
+) -> Option<Problem> {
+    let cause = match recovery::wait(&broker.config, image)? {
+        Wait::ForRestore => "it has found the archive of another cluster",
+        Wait::ForArchive if failing.contains(&CopyKind::Backup) => {
+            "it cannot tell whose the archive is until the store answers"
+        }
+        Wait::ForArchive => return None,
+    };
+    health::AWAITS_RESTORE.of([cause.to_owned()])
 }
 
 /// Whether this broker may have copies whose services have not been started yet.

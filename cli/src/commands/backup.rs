@@ -11,6 +11,7 @@ use crate::fault::{Exit, Fault, Outcome};
 mod create;
 mod list;
 mod prune;
+mod release;
 mod repair;
 mod restore;
 mod take_over;
@@ -33,6 +34,8 @@ pub(crate) enum BackupCommand {
     Prune(prune::PruneArgs),
     /// Make this cluster the only owner of its archive and tables; any other cluster stops writing
     TakeOver,
+    /// Let a new cluster that has found another's archive serve its clients without a restore
+    Release,
 }
 
 #[derive(Debug, Args)]
@@ -54,6 +57,7 @@ pub(crate) fn run(command: &BackupCommand, client: &ClientArgs) -> Outcome {
         BackupCommand::Repair(args) => repair::run(args, client),
         BackupCommand::Restore(args) => restore::run(args, client),
         BackupCommand::Prune(args) => prune::run(args, client),
+        BackupCommand::Release => release::run(client),
         BackupCommand::TakeOver => take_over::run(client),
     }
 }

@@ -7,6 +7,7 @@
 pub mod attach;
 pub mod branch;
 pub mod choice;
+mod clients;
 mod copy;
 pub mod plan;
 mod schemas;
@@ -107,6 +108,7 @@ pub fn prepare(
     if !catalog.is_of_cluster(cluster.metadata(Some(&[]), false)?.cluster_id.as_deref()) {
         plan.notes.extend(schemas::warning(catalog, &plan.topics)?);
     }
+    clients::fit(cluster, &mut plan, &newest.topics, &target, request)?;
     tiering::fit(cluster, &mut plan)?;
     plan.obstacles
         .extend(steps::create(cluster, &plan.topics, true)?);

@@ -8,6 +8,7 @@ mod key_search;
 mod links;
 mod local_broker;
 mod owner;
+mod recovery;
 mod standing;
 mod stores;
 mod tables;

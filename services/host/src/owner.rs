@@ -8,14 +8,11 @@ use std::time::Duration;
 
 use ottla_archive::archiver::prepare_location;
 use ottla_broker::broker::Broker;
-use ottla_broker::services::owners::resource;
 use ottla_client::error::{Outcome, Reason};
-use ottla_client::owner::store_name;
 use ottla_config::Config;
-use ottla_controller::command::{ConfigAlteration, ConfigChange};
 use ottla_controller::version::Level;
-use ottla_controller::{Command, CommandReply, MetadataImage, Service};
-use ottla_platform::{block_on, now, random_bytes};
+use ottla_controller::{MetadataImage, Service};
+use ottla_platform::{now, random_bytes};
 use ottla_protocol::health;
 use ottla_protocol::owner::{OWNERSHIP, TAKE_OVER};
 use ottla_protocol::types::{BrokerId, Offset, TopicId};
@@ -24,11 +21,11 @@ use ottla_service::{
     pick_owner,
 };
 use ottla_store::owner::{Checker, Dispute, Markers, Metadata, Ownership, Role};
-use ottla_store::pending::Pending;
 use ottla_store::{Marker, MarkerKind, Store, Threads};
 
-use crate::local_broker::{LocalBroker, TIMEOUT};
-use crate::standing::stored;
+use crate::local_broker::LocalBroker;
+use crate::recovery::Recovery;
+use crate::standing::{stored, swap};
 
 /// How often the job looks at the metadata. It is also the shortest period.
 const TICK: Duration = Duration::from_millis(100);
@@ -63,6 +60,7 @@ pub(crate) fn start(
         dispute: None,
         remark: None,
         moved: None,
+        recovery: (kind == MarkerKind::Archive).then(Recovery::default),
     };
     Lane::new("owner", 1).start(board.reporter(copy, duty, ""), job)
 }
@@ -100,31 +98,8 @@ impl Metadata for BrokerMetadata {
     fn swap(&self, new: &Ownership) -> bool {
         let expected = self.get(OWNERSHIP);
         let version = Ownership::decode(expected.as_deref().unwrap_or_default()).version;
-        let Some(broker) = self.local.get().filter(|_| version + 1 == new.version) else {
-            return false;
-        };
-        let alteration = ConfigAlteration {
-            resource: resource(store_name(self.kind)),
-            change: ConfigChange::Swap {
-                name: OWNERSHIP.into(),
-                expected,
-                value: new.encode().into(),
-            },
-        };
-        let command = Command::AlterConfigs {
-            resources: vec![alteration],
-            validate_only: false,
-        };
-        let reply = Pending::<CommandReply>::default();
-        let done = reply.completion();
-        broker
-            .controller
-            .submit(command, Box::new(|reply| done.complete(reply)));
-        drop(broker);
-        match block_on(reply, Some(now() + TIMEOUT)) {
-            Some(CommandReply::ConfigsAltered(all)) => all.iter().all(|(_, it)| it.is_ok()),
-            _ => false,
-        }
+        version + 1 == new.version
+            && swap(&self.local, self.kind, OWNERSHIP, expected, &new.encode())
     }
 
     fn take_over_request(&self) -> Option<u32> {
@@ -145,6 +120,7 @@ struct OwnerJob {
     dispute: Option<(Dispute, Reporter)>,
     remark: Option<Reporter>,
     moved: Option<Reporter>,
+    recovery: Option<Recovery>,
 }
 
 /// What a step needs from the broker. A step that waits for the store must not hold the broker.
@@ -335,6 +311,9 @@ impl Job for OwnerJob {
         let delay = situation.period;
         let result = self.work(&mut checker, situation);
         self.checker = Some(checker);
+        if let Some(recovery) = &mut self.recovery {
+            recovery.step(&self.metadata.local, result.is_err());
+        }
         result.or_else(|error| match error.reason {
             // The copies report a missing marker, with the next step that fits them.
             Reason::ArchiveMarkerMissing | Reason::TableMarkerMissing => {

@@ -5,13 +5,16 @@ use std::sync::Arc;
 
 use ottla_broker::services::owners::resource;
 use ottla_client::owner::store_name;
-use ottla_controller::MetadataImage;
+use ottla_controller::command::{ConfigAlteration, ConfigChange};
 use ottla_controller::version::Level;
+use ottla_controller::{Command, CommandReply, MetadataImage};
+use ottla_platform::{block_on, now};
 use ottla_protocol::owner::OWNERSHIP;
 use ottla_store::MarkerKind;
 use ottla_store::owner::{Branch, Ownership, Role, Standing};
+use ottla_store::pending::Pending;
 
-use crate::local_broker::LocalBroker;
+use crate::local_broker::{LocalBroker, TIMEOUT};
 
 /// Returns what this broker may do with a store.
 pub(crate) fn standing(local: &LocalBroker, kind: MarkerKind) -> Standing {
@@ -47,4 +50,40 @@ pub(crate) fn ownership(local: &LocalBroker, kind: MarkerKind) -> Ownership {
 pub(crate) fn stored(image: &MetadataImage, kind: MarkerKind, key: &str) -> Option<Arc<str>> {
     let keys = image.configs.of(&resource(store_name(kind)));
     keys.get(key).cloned()
+}
+
+/// Sets a key of a store if it still has the value `expected`. Returns false if the change has
+/// failed, or its outcome is unknown.
+pub(crate) fn swap(
+    local: &LocalBroker,
+    kind: MarkerKind,
+    key: &str,
+    expected: Option<Arc<str>>,
+    value: &str,
+) -> bool {
+    let Some(broker) = local.get() else {
+        return false;
+    };
+    let alteration = ConfigAlteration {
+        resource: resource(store_name(kind)),
+        change: ConfigChange::Swap {
+            name: key.into(),
+            expected,
+            value: value.into(),
+        },
+    };
+    let command = Command::AlterConfigs {
+        resources: vec![alteration],
+        validate_only: false,
+    };
+    let reply = Pending::<CommandReply>::default();
+    let done = reply.completion();
+    broker
+        .controller
+        .submit(command, Box::new(|reply| done.complete(reply)));
+    drop(broker);
+    match block_on(reply, Some(now() + TIMEOUT)) {
+        Some(CommandReply::ConfigsAltered(all)) => all.iter().all(|(_, it)| it.is_ok()),
+        _ => false,
+    }
 }

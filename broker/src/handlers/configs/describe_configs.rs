@@ -56,7 +56,7 @@ fn rows(
         Resource::Loggers => loggers::entries(),
         Resource::Link(name) => return Ok(links::rows(configs, image, &name)),
         Resource::Losses(name) => return Ok(losses::rows(image, &name)),
-        Resource::Owner(name) => return Ok(super::owners::rows(image, &name)),
+        Resource::Owner(name) => return Ok(super::owners::rows(configs.config, image, &name)),
     };
     let rows = wanted(entries, resource).map(|entry| row(entry, request));
     Ok(rows.collect())

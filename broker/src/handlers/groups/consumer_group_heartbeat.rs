@@ -19,6 +19,7 @@ use crate::request::context::RequestContext;
 use crate::request::reply::Reply;
 use crate::security::authorize::Requester;
 use crate::security::authorize::groups::with_listed_topics;
+use crate::services::recovery;
 
 /// The first version in which clients generate their own member ids.
 const OWN_MEMBER_ID_FROM: i16 = 1;
@@ -30,6 +31,9 @@ pub fn handle(
 ) -> Reply<ConsumerGroupHeartbeatResponse> {
     if !serves_consumer_groups(&groups) {
         return Reply::Now(failed(ErrorCode::UNSUPPORTED_VERSION));
+    }
+    if let Some(error) = recovery::heartbeat_error(&groups, request.member_epoch) {
+        return Reply::Now(failed(error));
     }
     let command = command(ctx, &request);
     let heard = write(

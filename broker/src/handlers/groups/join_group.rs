@@ -12,6 +12,7 @@ use crate::handlers::groups::{client, optional_text, owned_text};
 use crate::handlers::wire::text;
 use crate::request::context::RequestContext;
 use crate::request::reply::Reply;
+use crate::services::recovery;
 
 /// The first version with a rebalance timeout separate from the session timeout.
 const REBALANCE_TIMEOUT_FROM: i16 = 1;
@@ -28,6 +29,11 @@ pub fn handle(
 ) -> Reply<JoinGroupResponse> {
     let version = ctx.version;
     let member_id = owned_text(&request.member_id);
+    // librdkafka would report COORDINATOR_LOAD_IN_PROGRESS to the application.
+    if recovery::holds_groups(&groups) {
+        let reply = JoinReply::error(ErrorCode::COORDINATOR_NOT_AVAILABLE, member_id);
+        return Reply::Now(response(version, reply));
+    }
     let shard = match groups.coordinator.shard_for(&request.group_id.0) {
         Ok(shard) => shard,
         Err(error) => return Reply::Now(response(version, JoinReply::error(error, member_id))),

@@ -17,6 +17,7 @@ use crate::handlers::groups::{member, owned_text};
 use crate::handlers::wire::wire_name;
 use crate::request::context::RequestContext;
 use crate::request::reply::Reply;
+use crate::services::recovery;
 use crate::state::views::{Named, Views};
 
 /// The first version in which the generation field may hold the member epoch of a consumer group
@@ -30,6 +31,9 @@ pub fn handle(
     ctx: &RequestContext<'_>,
     request: OffsetCommitRequest,
 ) -> Reply<OffsetCommitResponse> {
+    if recovery::holds_commit(&groups, ctx) {
+        return Reply::Now(response(&request, Vec::new(), Err(recovery::RETRY)));
+    }
     let image = groups.metadata.image();
     let mut checked = CheckedOffsets::default();
     for topic in &request.topics {

@@ -21,6 +21,7 @@ use crate::handlers::groups::{Ends, group_id, optional_text, owned_text, when_co
 use crate::handlers::wire::{text, wire_name};
 use crate::request::context::RequestContext;
 use crate::request::reply::Reply;
+use crate::services::recovery;
 use crate::state::views::Views;
 
 /// The first version in which one request can query several groups.
@@ -53,8 +54,11 @@ pub fn handle(
     };
     let mut ends: Ends = Vec::new();
     let mut found = Vec::new();
+    let is_held = recovery::holds_groups(&groups);
     for wanted in wanted(version, &request) {
         let read = match groups.coordinator.shard_for(&wanted.group) {
+            // A consumer that found no offset would reset its position. Tools name no partitions.
+            _ if is_held && wanted.partitions.is_some() => Err(recovery::RETRY),
             // If this coordinator may have been deposed, its successor may have newer offsets, and
             // stale ones would make a consumer read records again.
             Ok(shard) if shard.partition.may_be_stale_leader(ctx.now) => {

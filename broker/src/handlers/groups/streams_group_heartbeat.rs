@@ -29,6 +29,7 @@ use crate::handlers::wire::{text, wire_name};
 use crate::request::context::RequestContext;
 use crate::request::reply::Reply;
 use crate::security::authorize::guarded;
+use crate::services::recovery;
 pub(crate) use request::topic_names;
 
 /// The first version whose clients understand the status MISSING_CLIENT_TAGS.
@@ -45,6 +46,9 @@ pub fn handle(
 ) -> Reply<StreamsGroupHeartbeatResponse> {
     if !serves_streams_groups(&groups) {
         return Reply::Now(failed(ErrorCode::UNSUPPORTED_VERSION));
+    }
+    if let Some(error) = recovery::heartbeat_error(&groups, request.member_epoch) {
+        return Reply::Now(failed(error));
     }
     let command = match request::command(ctx, &request) {
         Ok(command) => command,

@@ -28,6 +28,7 @@ use crate::handlers::groups::find_coordinator::ensure_transactions_topic;
 use crate::handlers::groups::member;
 use crate::request::context::RequestContext;
 use crate::request::reply::Reply;
+use crate::services::recovery;
 
 /// The first version in which this request implicitly adds the offsets partition to the
 /// transaction.
@@ -42,6 +43,9 @@ pub fn handle(
     ctx: &RequestContext<'_>,
     request: TxnOffsetCommitRequest,
 ) -> Reply<TxnOffsetCommitResponse> {
+    if recovery::holds_groups(&groups) {
+        return Reply::Now(response(&request, Vec::new(), Err(recovery::RETRY)));
+    }
     let version = ctx.version;
     let group = request.group_id.0.to_string();
     let log = coordinator_for(&groups.metadata.image(), OFFSETS_TOPIC, &group);

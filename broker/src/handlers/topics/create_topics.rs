@@ -3,7 +3,9 @@
 //! request times out. With a private tag, it undeletes a topic instead, or creates one on the
 //! tier of a lost topic.
 
+use ottla_protocol::mirror::MIRROR_OF;
 use ottla_protocol::private_tags::{ATTACH_TAG, UNDELETE_TAG};
+use ottla_protocol::schema_id::SCHEMAS_TOPIC;
 use ottla_protocol::tiering::Attachment;
 use ottla_protocol::types::TopicId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,6 +36,7 @@ use crate::handlers::wire::{
 };
 use crate::request::context::RequestContext;
 use crate::request::reply::Reply;
+use crate::services::recovery;
 
 /// The first version whose response includes the topic's configuration, partition count and
 /// replication factor.
@@ -169,6 +172,15 @@ fn new_topic(
         )
     });
     let configs = configs(topics, &topic.configs)?;
+    // A registry creates its topic for the first producer that registers a schema, and would then
+    // issue the ids of the lost schemas again.
+    if &*name == SCHEMAS_TOPIC
+        && !configs.contains_key(MIRROR_OF)
+        && recovery::wait(topics.config, &topics.metadata.image()).is_some()
+    {
+        let message = "the cluster waits for a restore; see `ottla cluster health`";
+        return Err(Failure::new(ErrorCode::LEADER_NOT_AVAILABLE, message));
+    }
     tiering::check_new_topic(topics.config, &topics.metadata.image(), &configs)?;
     Ok(NewTopic {
         name,

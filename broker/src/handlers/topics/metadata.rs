@@ -44,7 +44,7 @@ use crate::handlers::wire::{
 use crate::request::context::RequestContext;
 use crate::request::reply::Reply;
 use crate::security::authorize::{self, Requester};
-use crate::services::links;
+use crate::services::{links, recovery};
 use crate::state::views::{Named, REFUSED, Views};
 
 /// How long a request waits for the topics that it auto-creates.
@@ -88,11 +88,12 @@ pub fn handle(
         return Reply::Now(refusal);
     }
     let builder = ResponseBuilder::new(ctx, request);
-    let may_create = topics.config.auto_create_topics
-        && (request.allow_auto_topic_creation || ctx.version < AUTO_CREATION_CHOICE_FROM);
+    let asks_to_create =
+        request.allow_auto_topic_creation || ctx.version < AUTO_CREATION_CHOICE_FROM;
     let mut asked = asked(request, ctx.version);
     let image = topics.metadata.image();
-    let mut missing = if may_create {
+    let is_held = asks_to_create && recovery::wait(topics.config, &image).is_some();
+    let mut missing = if asks_to_create && topics.config.auto_create_topics && !is_held {
         creatable(&topics, &asked, &image, ctx.now)
     } else {
         Vec::new()
@@ -110,6 +111,9 @@ pub fn handle(
         let asked = Arc::clone(&asked);
         let reasons = move |outcome| reasons(outcome, &asked);
         ctx.submit(creation(&topics, missing), CREATION_WAIT_MS, reasons)
+    } else if is_held {
+        // librdkafka gives up the records of a topic that stays unknown.
+        Reply::Now(asked.not_yet_available())
     } else if suspects.include(|| leaders(&ctx.broker.views, &image, &asked)) {
         suspects.wait(ctx.signal, ctx.now, BTreeMap::new)
     } else {
@@ -151,6 +155,12 @@ impl Asked {
             }
             _ => None,
         })
+    }
+
+    fn not_yet_available(&self) -> BTreeMap<Arc<str>, ErrorCode> {
+        self.creatable_names()
+            .map(|name| (Arc::clone(name), ErrorCode::LEADER_NOT_AVAILABLE))
+            .collect()
     }
 
     fn by_name_or_id<'a>(
@@ -267,10 +277,7 @@ fn reasons(
                 Err(error) => (name, error.error_code()),
             })
             .collect(),
-        Ok(_) | Err(TimedOut) => asked
-            .creatable_names()
-            .map(|name| (Arc::clone(name), ErrorCode::LEADER_NOT_AVAILABLE))
-            .collect(),
+        Ok(_) | Err(TimedOut) => asked.not_yet_available(),
     }
 }
 

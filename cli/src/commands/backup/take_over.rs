@@ -1,7 +1,7 @@
 //! `ottla backup take-over`.
 
 use ottla_client::cluster::Cluster;
-use ottla_client::owner::{ownership, store_name, take_over};
+use ottla_client::owner::{awaits_restore, ownership, store_name, take_over};
 use ottla_store::MarkerKind;
 use ottla_store::owner::{Cause, Dispute, Ownership};
 use ottla_table::tag_before;
@@ -47,6 +47,9 @@ pub(super) fn run(client: &ClientArgs) -> Outcome {
     }
     if client.output != OutputFormat::Table {
         table.print(client.output);
+    }
+    if awaits_restore(&mut cluster)? {
+        notice!("clients wait until you run `ottla backup restore` or `ottla backup release`");
     }
     Ok(())
 }

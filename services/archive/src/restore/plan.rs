@@ -19,6 +19,7 @@ use crate::settings::{Configs, KEYS_HIDDEN, SECRET, Settings};
 pub use groups::GroupPlan;
 
 const DAY_MS: i64 = 86_400_000;
+const ELSEWHERE: &str = "restore under another name with --suffix or --rename, or --exclude it";
 const MIN_INSYNC: &str = "min.insync.replicas";
 
 #[derive(Debug, Default)]
@@ -35,6 +36,16 @@ pub struct Plan {
     pub missing: Vec<String>,
     /// Errors that block the restore. If there is any, nothing is changed.
     pub obstacles: Vec<Error>,
+    pub wait: Wait,
+}
+
+/// What becomes of a new cluster's wait for a restore.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Wait {
+    #[default]
+    None,
+    Continues,
+    Ends,
 }
 
 #[derive(Debug)]
@@ -127,9 +138,13 @@ impl Plan {
                     .why("another restore of this topic has not finished")
                     .hint(hint)
             }
-            _ => {
-                exists.hint("restore under another name with --suffix or --rename, or --exclude it")
-            }
+            _ if target.topic_ids.contains(&mark.topic_id) => exists.hint(ELSEWHERE),
+            _ => exists
+                .why(
+                    "it is not the archived topic; if a running client has created it, deleting \
+                     it loses that client's records",
+                )
+                .hint(ELSEWHERE),
         };
         self.obstacles.push(obstacle);
         Stage::InTheWay

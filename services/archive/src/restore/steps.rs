@@ -12,10 +12,11 @@ use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::group::configs;
 use ottla_client::group::offsets::OffsetKind;
 use ottla_client::mirror::MIRROR_OF;
-use ottla_client::{acls, quotas, topics, users};
+use ottla_client::{acls, owner, quotas, topics, users};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
+use ottla_protocol::owner::OWN_CLIENT_PREFIX;
 use ottla_security::acl::{Acls, ResourceType};
 use ottla_security::filter::creatable;
 use parking_lot::Mutex;
@@ -23,7 +24,7 @@ use parking_lot::Mutex;
 use super::RestoreRequest;
 use super::attach::create_topic;
 use super::copy::Job;
-use super::plan::{GroupPlan, Plan, Stage, TopicPlan};
+use super::plan::{GroupPlan, Plan, Stage, TopicPlan, Wait};
 use super::target::PROGRESS_GROUP_PREFIX;
 use crate::catalog::Catalog;
 use crate::parallel::on_threads;
@@ -61,6 +62,10 @@ pub fn execute(
     };
     let notify = &notify_once;
     let catalog = &catalog.reusing_memory();
+    let mut options = options.clone();
+    if plan.wait != Wait::None && !options.client_id.starts_with(OWN_CLIENT_PREFIX) {
+        options.client_id.insert_str(0, OWN_CLIENT_PREFIX);
+    }
     let connect = || Cluster::connect(options.clone());
     begin(&mut connect()?, catalog, plan)?;
     let is_aborted = &AtomicBool::new(false);
@@ -182,11 +187,17 @@ fn finish(cluster: &mut Cluster, plan: &Plan, notify: &dyn Fn(Event)) -> Outcome
         [] => Ok(()),
         all => acls::create(cluster, &Vec::from_iter(all.iter().flat_map(creatable))),
     };
+    // The ACLs may revoke the permission for this, so it comes before them.
+    let admit_clients = |cluster: &mut Cluster| match plan.wait {
+        Wait::Ends => owner::end_wait(cluster),
+        Wait::None | Wait::Continues => Ok(()),
+    };
     for (group, keys) in &plan.group_configs {
         set_group_keys(cluster, group, keys, notify)?;
     }
     if plan.topics.is_empty() {
         apply(cluster, settings, notify)?;
+        admit_clients(cluster)?;
         return add_acls(cluster);
     }
     let progress_group = format!("{PROGRESS_GROUP_PREFIX}{}", plan.time_ms);
@@ -202,6 +213,7 @@ fn finish(cluster: &mut Cluster, plan: &Plan, notify: &dyn Fn(Event)) -> Outcome
         cluster.release(&topic.name)?;
     }
     apply(cluster, settings, notify)?;
+    admit_clients(cluster)?;
     let mut new = Acls::default();
     for acl in &settings.acls {
         new.insert(acl.clone());
@@ -265,6 +277,13 @@ fn set_positions(
 ) -> Outcome {
     if *kind == OffsetKind::Committed {
         let code = cluster.commit_with_metadata(group, NON_MEMBER, positions)?;
+        if code == ErrorCode::UNKNOWN_MEMBER_ID.0 {
+            let what = format!("group \"{group}\" has gained members during the restore");
+            let error = Error::new(Reason::RestoreGroupActive, ErrorKind::Conflict, what);
+            return Err(error
+                .why("they have begun without the restored offsets")
+                .hint("stop the group's consumers, and run the restore again"));
+        }
         return accepted(&format!("committing for group \"{group}\""), code, None);
     }
     let starts = positions

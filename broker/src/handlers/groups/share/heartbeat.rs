@@ -19,6 +19,7 @@ use crate::handlers::groups::{client, optional_text, owned_text, write};
 use crate::handlers::wire::text;
 use crate::request::context::RequestContext;
 use crate::request::reply::Reply;
+use crate::services::recovery;
 
 pub fn handle(
     groups: Groups<'_>,
@@ -36,6 +37,9 @@ pub fn handle(
             .map(|names| names.iter().map(|name| owned_text(&name.0)).collect()),
     };
     let heard = check_enabled(&groups).and_then(|()| {
+        if let Some(error) = recovery::heartbeat_error(&groups, request.member_epoch) {
+            return Err(error);
+        }
         write(&groups, ctx, &command.group, |machine, context| {
             machine.share_heartbeat(context, &command)
         })
