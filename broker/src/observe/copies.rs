@@ -7,9 +7,10 @@ use std::time::Instant;
 
 use ottla_controller::MetadataImage;
 use ottla_controller::Service;
+use ottla_controller::record::ConfigResource;
 use ottla_protocol::health::losses::{self, MissedRecords};
 use ottla_protocol::health::{self, COPY_KINDS, Kind, Problem};
-use ottla_service::{Condition, CopyKind, Failure, FailureKind, Finding, Subject};
+use ottla_service::{Condition, CopyKind, Failure, FailureKind, Finding, Remark, Subject};
 
 use crate::broker::Broker;
 use crate::services::links;
@@ -28,6 +29,7 @@ pub(super) fn problems(broker: &Broker, image: &MetadataImage, now: Instant) -> 
     }
     let mut findings = broker.copies.findings(now);
     findings.extend(tiers_without_store(broker, image));
+    findings.extend(never_archived(broker, image));
     // A failure or a missed deadline already says why such copies are not checked.
     let explains =
         |it: &&Finding| matches!(it.condition, Condition::Failing(_) | Condition::Overdue(_));
@@ -42,6 +44,37 @@ pub(super) fn problems(broker: &Broker, image: &MetadataImage, now: Instant) -> 
     problems.extend(health::STORE_NOT_CONFIGURED.of(missing_keys(broker, image)));
     problems.extend(tables_without_url(broker, image));
     problems
+}
+
+/// Names what the cluster has, and no backup contains.
+fn never_archived(broker: &Broker, image: &MetadataImage) -> Option<Finding> {
+    broker.config.archive.url.as_ref()?;
+    // Moves set and remove the throttles by themselves.
+    let has_own_keys = |resource: &ConfigResource| {
+        let mut keys = image.configs.of(resource).keys();
+        matches!(resource, ConfigResource::Broker(_)) && keys.any(|it| !it.contains(".throttled."))
+    };
+    let kinds = [
+        ("links", links::names(image).next().is_some()),
+        ("delegation tokens", !image.credentials.tokens.is_empty()),
+        (
+            "the settings of single brokers",
+            image.configs.resources().any(has_own_keys),
+        ),
+    ];
+    let present = Vec::from_iter(kinds.iter().filter(|it| it.1).map(|it| it.0));
+    (!present.is_empty()).then(|| Finding {
+        subject: Subject {
+            kind: CopyKind::Backup,
+            duty: "backing up",
+            name: String::new(),
+        },
+        condition: Condition::Remarked(Remark {
+            kind: health::ARCHIVE_OMITS,
+            text: present.join(", "),
+            records: 0,
+        }),
+    })
 }
 
 /// Every new cluster waits for its first look at the archive, so that is reported only if it fails.

@@ -57,6 +57,8 @@ pub struct Faults {
     /// Each handle uses a directory of its own instead of the store, as it does when a mount is
     /// gone. That directory is empty at first.
     pub is_unmounted: bool,
+    /// The store refuses to replace an object.
+    pub is_write_once: bool,
 }
 
 impl Default for Faults {
@@ -66,6 +68,7 @@ impl Default for Faults {
             fault_every: 0,
             outage: None,
             is_unmounted: false,
+            is_write_once: false,
         }
     }
 }
@@ -174,6 +177,10 @@ impl Backend for Handle {
         let what = request.to_string();
         let state = &mut *self.fake.lock();
         let faults = state.faults_for(&self.name).clone();
+        let is_denied = faults.is_write_once
+            && matches!(request.operation, Operation::Put(_))
+            && state.objects.contains_key(&request.path);
+        let scripted = is_denied.then_some(Fault::Fails).or(scripted);
         let fault = scripted.or_else(|| state.choose_fault(&faults, &what));
         tracing::trace!(ms = now.as_millis(), handle = self.name, ?fault, "{what}");
         let soon = state.rng.random_range(faults.delay_ms);
@@ -207,7 +214,11 @@ impl Backend for Handle {
             state.schedule(now + Duration::from_millis(ms), Box::new(effect));
         }
         let why = format!("the store has refused to {what}");
-        let error = StoreError::new(StoreErrorKind::Unavailable, why);
+        let kind = match is_denied {
+            true => StoreErrorKind::Denied,
+            false => StoreErrorKind::Unavailable,
+        };
+        let error = StoreError::new(kind, why);
         let pending = Pending::<Answer>::default();
         let done = pending.completion();
         let end = move |_: &mut State| {

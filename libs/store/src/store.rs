@@ -143,6 +143,18 @@ impl Store {
         self.start_put(path, chunks).wait()
     }
 
+    /// Like [`Store::put`], but returns false if the object exists and the store refuses to replace
+    /// it. Google does that without the right to delete, and so does a retention policy.
+    pub fn replace(&self, path: &str, chunks: Vec<Bytes>) -> StoreResult<bool> {
+        match self.put(path, chunks) {
+            Err(error) if error.kind == StoreErrorKind::Denied => match self.get(path, 1) {
+                Ok(Some(_)) => Ok(false),
+                _ => Err(error),
+            },
+            written => written.map(|()| true),
+        }
+    }
+
     /// Writes an object unless one of that name exists, and returns false if one does. That may be
     /// the caller's own object, if the request had to be repeated.
     pub fn create(&self, path: &str, chunks: Vec<Bytes>) -> StoreResult<bool> {

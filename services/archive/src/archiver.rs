@@ -8,8 +8,10 @@
 //! twice, which is harmless.
 
 mod assignment;
+mod bulletin;
 mod checker;
 mod coverage;
+mod lacks;
 mod location;
 mod manifest_writer;
 mod pruner;

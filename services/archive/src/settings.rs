@@ -1,13 +1,14 @@
 //! A snapshot of everything a cluster stores apart from records. It is part of every manifest, so
 //! its fields are a stored format: new fields need a default.
 //!
-//! Anything that this user is not allowed to read is listed in `lacks`.
+//! Anything that this user is not allowed to read, or that the cluster does not offer, is
+//! listed in `lacks`.
 
 use std::collections::BTreeMap;
 
 use ottla_client::cluster::{Cluster, ListedGroup, name_of};
 use ottla_client::configuration::{self, Resource};
-use ottla_client::error::Outcome;
+use ottla_client::error::{Outcome, Reason};
 use ottla_client::group::configs;
 use ottla_client::group::offsets::OffsetKind;
 use ottla_client::quotas::{self, Quota};
@@ -276,6 +277,12 @@ impl Settings {
         match error.code {
             // A cluster without an authorizer has no ACLs.
             Some(ErrorCode::SECURITY_DISABLED) => {}
+            // Hosted services leave out the APIs for what they manage themselves.
+            code if error.reason == Reason::UnsupportedApi
+                || code == Some(ErrorCode::UNSUPPORTED_VERSION) =>
+            {
+                self.lack(what, &error.what);
+            }
             Some(
                 code @ (ErrorCode::CLUSTER_AUTHORIZATION_FAILED
                 | ErrorCode::TOPIC_AUTHORIZATION_FAILED

@@ -17,13 +17,15 @@ use super::failure::{self, causes};
 use super::options::{Options, Service};
 use super::unusable;
 use crate::backend::Answer;
-use crate::{Operation, Request, Response, StoreError, StoreResult};
+use crate::{Operation, Request, Response, StoreError, StoreErrorKind, StoreResult};
 
 /// The timeout of a whole call, as a multiple of the request timeout. A listing may consist of many
 /// pages.
 const TIMEOUTS_PER_CALL: u32 = 10;
 /// No object is this large. A store ignores a range whose end it cannot parse as a signed number.
 const RANGE_END_MAX: u64 = 1 << 48;
+/// A range from 0 that is this long usually asks for a whole object.
+const WHOLE_BYTES_MIN: u64 = 1 << 16;
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(100);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
 
@@ -32,6 +34,7 @@ pub(super) struct Bucket {
     service: Service,
     needs_checksums: AtomicBool,
     has_seen_version: AtomicBool,
+    ignores_long_ranges: AtomicBool,
     prefix: Path,
     options: Options,
     retries: usize,
@@ -80,6 +83,7 @@ impl Bucket {
             service,
             needs_checksums: AtomicBool::new(false),
             has_seen_version: AtomicBool::new(false),
+            ignores_long_ranges: AtomicBool::new(false),
             prefix,
             options,
             call_timeout: timeout * TIMEOUTS_PER_CALL,
@@ -92,8 +96,8 @@ impl Bucket {
         let path = &request.path;
         match &request.operation {
             Operation::Get(range) => self.get(path, range, buffers).map(Response::Object),
-            Operation::Put(chunks) => self.put(path, chunks, PutMode::Overwrite),
-            Operation::Create(chunks) => self.put(path, chunks, PutMode::Create),
+            Operation::Put(chunks) => self.put(path, chunks, PutMode::Overwrite, buffers),
+            Operation::Create(chunks) => self.put(path, chunks, PutMode::Create, buffers),
             Operation::Delete => self.delete(path),
             Operation::List { after, limit } => {
                 let names = self.list(path, after.as_deref(), *limit)?;
@@ -125,8 +129,16 @@ impl Bucket {
         let path = self.path(path);
         self.wait(async || {
             let wanted = range.start..range.end.min(RANGE_END_MAX);
-            let options = GetOptions::default().with_range(Some(wanted));
-            let found = match client.get_opts(&path, options).await {
+            let is_whole = range.start == 0
+                && range.end >= WHOLE_BYTES_MIN
+                && self.ignores_long_ranges.load(Ordering::Relaxed);
+            let options = GetOptions::default().with_range((!is_whole).then_some(wanted));
+            let mut found = client.get_opts(&path, options).await;
+            if found.as_ref().is_err_and(failure::has_ignored_range) {
+                self.ignores_long_ranges.store(true, Ordering::Relaxed);
+                found = client.get_opts(&path, GetOptions::default()).await;
+            }
+            let found = match found {
                 Err(error) if failure::is_missing_object(&error) => return Ok(None),
                 // A range request fails if the object ends before the range, even at offset 0.
                 Err(error) if causes(&error).contains("416 Range") => {
@@ -137,20 +149,23 @@ impl Bucket {
             self.note_version(found.meta.version.as_deref());
             let size = found.meta.size.min(range.end).saturating_sub(range.start) as usize;
             let mut bytes = buffers.take(size);
+            let mut unwanted = range.start.saturating_sub(found.range.start) as usize;
             let mut body = found.into_stream();
             while bytes.len() <= size
                 && let Some(chunk) = body.try_next().await?
             {
-                bytes.extend_from_slice(&chunk);
+                let skipped = unwanted.min(chunk.len());
+                unwanted -= skipped;
+                bytes.extend_from_slice(&chunk[skipped..]);
             }
             bytes.truncate(size);
             Ok(Some(buffers.freeze(bytes)))
         })
     }
 
-    fn put(&self, path: &str, chunks: &[Bytes], mode: PutMode) -> Answer {
-        let path = self.path(path);
-        self.wait(async || {
+    fn put(&self, name: &str, chunks: &[Bytes], mode: PutMode, buffers: &BufferPool) -> Answer {
+        let path = self.path(name);
+        let written = self.wait(async || {
             loop {
                 let with_checksums = self.clients.with_checksums.as_ref();
                 let needs_checksums = self.needs_checksums.load(Ordering::Relaxed);
@@ -173,7 +188,20 @@ impl Bucket {
                     Err(error) => return Err(error),
                 }
             }
-        })
+        });
+        // A write is repeated after a lost response or an interrupted backup. Google refuses that
+        // without the right to delete, although the object is as it should be.
+        let is_refused = matches!(&written, Err(error) if error.kind == StoreErrorKind::Denied);
+        if is_refused && mode == PutMode::Overwrite && self.has_content(name, chunks, buffers) {
+            return Ok(Response::Done);
+        }
+        written
+    }
+
+    fn has_content(&self, path: &str, chunks: &[Bytes], buffers: &BufferPool) -> bool {
+        let size_bytes: usize = chunks.iter().map(Bytes::len).sum();
+        let stored = self.get(path, &(0..size_bytes as u64 + 1), buffers);
+        matches!(stored, Ok(Some(bytes)) if bytes.iter().eq(chunks.iter().flatten()))
     }
 
     /// Amazon accepts the deletion of a missing object, and Google and Azure answer with 404.

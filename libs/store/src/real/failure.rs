@@ -48,6 +48,12 @@ pub(super) fn is_existing_object(error: &Error) -> bool {
         && !has_code(error, &["ContainerBeingDeleted", "ContainerDisabled"])
 }
 
+/// HTTP allows a store to answer a range with the whole object. Alibaba OSS does that if the range
+/// ends beyond the object.
+pub(super) fn has_ignored_range(error: &Error) -> bool {
+    causes(error).contains("non-partial response")
+}
+
 /// A bucket with Object Lock refuses a write without a checksum.
 pub(super) fn asks_for_checksum(error: &Error) -> bool {
     causes(error).to_lowercase().contains("content-md5")

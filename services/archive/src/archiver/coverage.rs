@@ -7,7 +7,7 @@ use ottla_client::error::Outcome;
 use serde::{Deserialize, Serialize};
 
 use super::PartitionId;
-use super::location::BackupMarker;
+use super::bulletin::BackupMarker;
 use crate::backup::{BrokerFacts, Goal, Task};
 use crate::catalog::Catalog;
 use crate::format::Manifest;

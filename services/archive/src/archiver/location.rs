@@ -6,14 +6,11 @@ use ottla_protocol::types::TopicId;
 use ottla_storage::archive::{RECORDS_FOLDER, TIER_FOLDER};
 use ottla_store::owner::{Branch, Markers};
 use ottla_store::{Marker, Store};
-use serde::{Deserialize, Serialize};
 
-use super::coverage::Coverage;
-use super::{PartitionId, Shared, View};
+use super::bulletin::{BACKUP_MARKER, BackupMarker, Bulletin};
+use super::{Shared, View};
 use crate::catalog::{Catalog, folder};
-use crate::format::SIZE_BYTES_MAX;
 
-const BACKUP_MARKER: &str = "keeper/bulletin.json";
 /// The folders in which brokers write.
 pub(crate) const FOLDERS: [&str; 6] = [
     "forks",
@@ -30,39 +27,9 @@ const FOLDER_DEPTH_MAX: usize = 3;
 /// reports an error.
 const MARK_POLLS: u32 = 60;
 
-/// The message from the manifest writer to the other brokers. A stale, lost or unreadable marker
-/// delays a backup but cannot corrupt one.
-#[derive(Default, Serialize, Deserialize)]
-pub(super) struct BackupMarker {
-    pub(super) backup_ms: i64,
-    /// The end offsets that the next backup is waiting for.
-    pub(super) wanted: Vec<(PartitionId, i64)>,
-    /// The partitions that the next backup needs in a new generation.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) renewed: Vec<(PartitionId, u32)>,
-    /// The last time at which the next backup was waiting for a first copy that had not stalled.
-    #[serde(default)]
-    pub(super) first_copy_ms: i64,
-    #[serde(default)]
-    pub(super) coverage: Option<Coverage>,
-}
-
-impl BackupMarker {
-    pub(super) fn read(catalog: &Catalog) -> Outcome<BackupMarker> {
-        let bytes = catalog
-            .store
-            .get(&catalog.own_path(BACKUP_MARKER), SIZE_BYTES_MAX)?;
-        Ok(serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default())
-    }
-
-    fn write(&self, store: &Store, path: &str) -> Outcome {
-        let bytes = serde_json::to_vec(self).expect("numbers and ids always serialize to JSON");
-        Ok(store.put(path, vec![bytes.into()])?)
-    }
-}
-
 pub(super) struct ArchiveLocation {
     pub(super) catalog: Catalog,
+    pub(super) bulletin: Bulletin,
     id: String,
 }
 
@@ -71,6 +38,7 @@ impl ArchiveLocation {
         Marker::archive(id).check(store)?;
         Ok(ArchiveLocation {
             catalog: Catalog::open_for(store.clone(), cluster_id)?,
+            bulletin: Bulletin::default(),
             id: id.to_owned(),
         })
     }
@@ -87,7 +55,7 @@ impl ArchiveLocation {
     }
 
     pub(super) fn announce(&self, backup_marker: &BackupMarker) -> Outcome {
-        backup_marker.write(&self.catalog.store, &self.catalog.own_path(BACKUP_MARKER))
+        self.bulletin.write(&self.catalog, backup_marker)
     }
 }
 
@@ -184,7 +152,7 @@ fn open_or_create(store: &Store, view: &View) -> Outcome<Catalog> {
         });
     }
     // The marker that may be here describes the lost archive.
-    BackupMarker::default().write(store, BACKUP_MARKER)?;
+    store.put(BACKUP_MARKER, BackupMarker::default().encode())?;
     Catalog::write_identity(store, &view.cluster_id)?;
     open()
 }

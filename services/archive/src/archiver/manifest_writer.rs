@@ -11,8 +11,9 @@ use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_platform::{elapsed, now};
 use ottla_service::{Board, Context, CopyKind, Reporter};
 
+use super::bulletin::BackupMarker;
 use super::coverage::Coverage;
-use super::location::{ArchiveLocation, BackupMarker};
+use super::location::ArchiveLocation;
 use super::receipt::Collector;
 use super::{PartitionId, Placement, Shared, View, failure, renewals};
 use crate::backup::{Goal, Task};
@@ -221,8 +222,8 @@ impl Pending {
             backup_ms: last.time_ms,
             wanted,
             renewed: Vec::from_iter(goal.renewed.clone()),
-            first_copy_ms: 0,
             coverage: Some(coverage),
+            ..BackupMarker::default()
         };
         location.announce(&marker)?;
         Ok(Pending {

@@ -45,9 +45,11 @@ fn path(catalog: &Catalog, node_id: i32) -> String {
 impl Receipt {
     pub(super) fn write(&self, catalog: &Catalog, node_id: i32) -> Outcome {
         let bytes = serde_json::to_vec(self).expect("numbers and ids always serialize to JSON");
-        Ok(catalog
+        // A store that replaces no object keeps a stale receipt.
+        catalog
             .store
-            .put(&path(catalog, node_id), vec![bytes.into()])?)
+            .replace(&path(catalog, node_id), vec![bytes.into()])?;
+        Ok(())
     }
 
     fn read(catalog: &Catalog, node_id: i32) -> Outcome<Receipt> {

@@ -24,7 +24,9 @@ pub(super) fn write(view: &View, catalog: &Catalog, renewed: &[(PartitionId, u32
     }
     let bytes = serde_json::to_vec(renewed).expect("numbers and ids always serialize to JSON");
     let path = catalog.own_path(PATH);
-    Ok(catalog.store.put(&path, vec![bytes.into()])?)
+    // In a store that replaces no object, an idle partition stays damaged, and health says so.
+    catalog.store.replace(&path, vec![bytes.into()])?;
+    Ok(())
 }
 
 /// Moves the goal's partitions to the reported generations, unless `last` has them already.

@@ -11,8 +11,10 @@ use ottla_store::Marker;
 use ottla_store::owner::{Branch, Standing};
 
 use super::assignment::CopyRequest;
+use super::bulletin::BackupMarker;
 use super::coverage::Coverage;
-use super::location::{ArchiveLocation, BackupMarker, Initializer};
+use super::lacks::Lacks;
+use super::location::{ArchiveLocation, Initializer};
 use super::manifest_writer::{ManifestWriter, Poll};
 use super::receipt;
 use super::status::Status;
@@ -49,6 +51,7 @@ struct ArchiveState {
     initializer: Initializer,
     manifest_writer: Option<ManifestWriter>,
     status: Status,
+    lacks: Lacks,
 }
 
 impl Watcher {
@@ -170,6 +173,7 @@ impl ArchiveState {
             initializer: Initializer::default(),
             manifest_writer: None,
             status: Status::new(&shared.board),
+            lacks: Lacks::new(&shared.board),
         }
     }
 
@@ -195,7 +199,8 @@ impl ArchiveState {
                 Arc::new(location.on_branch(branch))
             }
         };
-        self.marker = BackupMarker::read(&location.catalog)?;
+        let fresh = view.interval.saturating_mul(2);
+        self.marker = location.bulletin.read(&location.catalog, fresh)?;
         if is_new || self.marker.backup_ms > self.backup.time_ms {
             let mut backup = location.catalog.last_intact(i64::MAX)?;
             // Such losses are read again only because a prune may have ended them.
@@ -208,6 +213,7 @@ impl ArchiveState {
             self.has_earlier_losses = !earlier.is_empty();
             backup.missed.extend(earlier);
             self.backup = backup;
+            self.lacks.update(&self.backup);
             shared.host.release(&self.backup.topics);
         }
         self.location = Some(Arc::clone(&location));
