@@ -6,6 +6,7 @@ mod bases;
 mod forget;
 mod health;
 mod owner;
+mod recovery;
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::cluster::Cluster;

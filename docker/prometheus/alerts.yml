@@ -172,7 +172,7 @@ groups:
           summary: "{{ $labels.instance }} cannot write the dead letters of {{ $value }} share partitions"
           runbook: "`ottla cluster health` names the group, its dead-letter topic and the cause. Create or repair that topic, and the waiting records are written."
       - alert: OttlaArchiveFailing
-        expr: max by (job) (ottla_health_problems{problem=~"archive_failing|archive_overdue|archive_damaged"}) > 0
+        expr: max by (job) (ottla_health_problems{problem=~"archive_failing|archive_overdue|archive_damaged|archive_incomplete"}) > 0
         for: 5m
         labels: { severity: critical }
         annotations:
@@ -193,7 +193,7 @@ groups:
           summary: "A copy lacks records for good: {{ $labels.problem }}"
           runbook: "`ottla cluster health` names the partitions and offsets. Remove the cause, then run `ottla cluster acknowledge-losses`."
       - alert: OttlaStoreDisputed
-        expr: max by (job) (ottla_health_problems{problem=~"store_not_owned|store_conflict"}) > 0
+        expr: max by (job) (ottla_health_problems{problem=~"store_not_owned|store_conflict|awaits_restore"}) > 0
         labels: { severity: critical }
         annotations:
           summary: "Another cluster owns the archive or the tables, or writes to them too"

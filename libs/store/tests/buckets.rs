@@ -97,6 +97,37 @@ fn a_write_is_repeated_if_the_code_says_so_and_a_conflict_is_no_existing_object(
 }
 
 #[test]
+fn a_range_is_cut_from_the_whole_object_if_the_store_sends_that() {
+    require!(PYTHON3);
+    let mock = Cloud::google().unwrap();
+    let store = open_s3(&mock, "").unwrap();
+    store.put("oss/1", vec!["012345".into()]).unwrap();
+    let whole = (0..u64::MAX, "012345");
+    for (range, expected) in [whole.clone(), (2..4, "23"), (4..9, "45"), (7..9, ""), whole] {
+        assert_eq!(store.get_range("oss/1", range).unwrap().unwrap(), expected);
+    }
+    assert_eq!(store.get("oss/missing", u64::MAX), Ok(None));
+}
+
+#[test]
+fn a_write_can_be_repeated_in_a_bucket_that_replaces_no_object() {
+    require!(PYTHON3);
+    let mock = Cloud::google().unwrap();
+    let store = open(&mock.url, &mock);
+    assert_eq!(store.replace("once/1", vec!["ab".into()]), Ok(true));
+    assert_eq!(store.put("once/1", vec!["a".into(), "b".into()]), Ok(()));
+    for other in ["a", "ac", "abc"] {
+        assert!(store.put("once/1", vec![other.into()]).is_err());
+        assert_eq!(store.replace("once/1", vec![other.into()]), Ok(false));
+    }
+    assert!(
+        store
+            .replace("fail_403_AccessDenied_1", Vec::new())
+            .is_err()
+    );
+}
+
+#[test]
 fn a_kms_key_is_named_in_writes_or_refused() {
     require!(PYTHON3);
     let mock = Cloud::google().unwrap();

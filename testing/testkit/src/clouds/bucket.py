@@ -2,7 +2,8 @@
 
 It also serves S3's clients, whose requests have the same form. The first COUNT requests for an
 object named `fail_STATUS_CODE_COUNT` fail. The object `encryption` has the encryption headers of
-the last write.
+the last write. Objects below a folder `once` cannot be replaced or deleted. Those below `oss` are
+sent whole if a range ends beyond them.
 """
 
 import collections
@@ -66,6 +67,8 @@ def answer(method: str, target: str, headers: Message, body: bytes) -> Answer:
         condition = ("If-None-Match", "*") if is_s3 else ("x-goog-if-generation-match", "0")
         if headers.get(condition[0]) == condition[1] and key in objects:
             return error(412, "PreconditionFailed")
+        if "/once/" in key and key in objects:
+            return error(403, "AccessDenied")
         objects[key] = body
         if is_s3:
             names = [f"x-amz-server-side-encryption{end}" for end in ("", "-aws-kms-key-id")]
@@ -74,10 +77,16 @@ def answer(method: str, target: str, headers: Message, body: bytes) -> Answer:
     if key not in objects:
         return error(404, "NoSuchKey")
     if method == "DELETE":
+        if "/once/" in key:
+            return error(403, "AccessDenied")
         del objects[key]
         return 204, b"", {}
     data = objects[key]
-    first, last = map(int, headers.get("Range", "").removeprefix("bytes=").split("-"))
+    if "Range" not in headers:
+        return 200, data, {}
+    first, last = map(int, headers["Range"].removeprefix("bytes=").split("-"))
+    if "/oss/" in key and last >= len(data):
+        return 200, data, {}
     if first >= len(data):
         return error(416, "InvalidRange")
     last = min(last, len(data) - 1)
