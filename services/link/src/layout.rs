@@ -59,6 +59,13 @@ impl LocalTopic {
         retention_ms.filter(|ms| *ms >= 0)
     }
 
+    /// Returns whether the copy overrides retention. If so, its log start offset does not follow
+    /// the source's.
+    pub(crate) fn has_own_retention(&self, link: &Link) -> bool {
+        let record = link.followed.get(&self.name).map_or("", String::as_str);
+        ottla_protocol::link::has_own_retention(&crate::follow::own(&self.settings, record))
+    }
+
     fn setting_of_policy(&self, policy: &str, key: &str) -> Option<i64> {
         let applies = self.settings.get("cleanup.policy")?.contains(policy);
         self.settings.get(key).filter(|_| applies)?.parse().ok()

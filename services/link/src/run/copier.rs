@@ -20,7 +20,6 @@ use self::inherit::SourceGaps;
 use super::planner::Remote;
 use super::{IDLE_INTERVAL, Run};
 use crate::definition::{Link, State};
-use crate::follow;
 use crate::layout::{Leader, LocalTopic};
 use crate::report::failed;
 
@@ -144,13 +143,6 @@ fn all_on<'a>(broker: i32, partitions: impl IntoIterator<Item = &'a At>) -> Lead
         .collect()
 }
 
-/// Returns whether the copy overrides retention. If so, its log start offset does not follow the
-/// source's.
-fn has_own_retention(link: &Link, topic: &LocalTopic) -> bool {
-    let record = link.followed.get(&topic.name).map_or("", String::as_str);
-    ottla_protocol::link::has_own_retention(&follow::own(&topic.settings, record))
-}
-
 impl Copier {
     fn connect(run: &Arc<Run>, link: &Link, (broker, address): &Remote) -> Outcome<Copier> {
         let mut options = run.node.source_options(link)?;
@@ -202,7 +194,7 @@ impl Copier {
         for (at, fetched) in changed {
             match self.check(link, &layout, &at, &share[&at], fetched) {
                 Ok(range) => drop(sound.insert(at, range)),
-                Err(check::CheckFailure(failure)) => self.back_off(&at, &failure),
+                Err(failure) => self.back_off(&at, &failure),
             }
         }
         self.inherit_gaps(link, &layout, share, &mut sound)?;
@@ -274,8 +266,8 @@ impl Copier {
         // The copy may have got its own retention since the planner has read its settings.
         let follows_start = || {
             let current = || self.run.node.topic(topic.id);
-            !has_own_retention(link, topic)
-                && current().is_none_or(|current| !has_own_retention(link, &current))
+            !topic.has_own_retention(link)
+                && current().is_none_or(|current| !current.has_own_retention(link))
         };
         if is_there || is_first || follows_start() {
             start
