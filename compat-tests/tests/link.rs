@@ -1186,7 +1186,12 @@ fn a_link_that_is_created_again_follows_only_what_matches_now() -> Result<()> {
     ottla(b, "link promote l")?;
     assert_eq!([values(b, "kept")?, values(b, "dropped")?], ["a", ""]);
     refused(b, "produce dropped b", "is a mirror")?;
-    ottla(b, "link promote l+old --now; produce dropped b").map(drop)
+    let health = attempt(b, "cluster health")?;
+    assert!(!health.status.success());
+    let named = "dropped: its link no longer follows it (link l+old)";
+    assert!(health.all().contains(named), "{}", health.all());
+    ottla(b, "link promote l+old --now; produce dropped b")?;
+    soon_has_problems(b, &[]).map(drop)
 }
 
 #[test]

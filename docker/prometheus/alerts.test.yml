@@ -109,6 +109,7 @@ tests:
       - { series: 'ottla_health_problems{problem="store_not_configured"}', values: 0x20 1x40 }
       - { series: 'ottla_health_problems{problem="holds_unreleased"}', values: 0x20 1x40 }
       - { series: 'ottla_health_problems{problem="holds_unserved"}', values: 0x20 1x40 }
+      - { series: 'ottla_health_problems{problem="copies_unfilled"}', values: 1x60 }
       - { series: 'ottla_health_problems{problem="link_paused"}', values: 1x60 }
       - { series: 'ottla_health_problems{problem="losses_acknowledged"}', values: 1x60 }
     promql_expr_test:
@@ -126,6 +127,7 @@ tests:
           - { labels: '{alertname="OttlaTableFailing"}', value: 1 }
           - { labels: '{alertname="OttlaTierFailing"}', value: 1 }
           - { labels: '{alertname="OttlaCopyMissedRecords"}', value: 4 }
+          - { labels: '{alertname="OttlaCopyUnfilled"}', value: 1 }
           - { labels: '{alertname="OttlaStoreNotConfigured"}', value: 1 }
           - { labels: '{alertname="OttlaHoldsUnreleased"}', value: 1 }
           - { labels: '{alertname="OttlaHoldsUnserved"}', value: 1 }

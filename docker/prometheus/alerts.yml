@@ -185,6 +185,13 @@ groups:
         annotations:
           summary: "A link fails, has stopped or does not catch up"
           runbook: "`ottla cluster health` names the link and the cause. Remove the cause before the source's retention removes uncopied records."
+      - alert: OttlaCopyUnfilled
+        expr: max by (job, problem) (ottla_health_problems{problem=~"copies_unfilled|restore_unfinished"}) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "A read-only copy has no link, or its restore has not finished: {{ $labels.problem }}"
+          runbook: "`ottla cluster health` names the topics. Create the link again, or repeat the restore if it is no longer running."
       - alert: OttlaCopyMissedRecords
         expr: max by (job, problem) (ottla_health_problems{problem=~"(archive|link|tables|tier)_missed_records"}) > 0
         for: 1m

@@ -5,6 +5,7 @@
 //! and earlier releases ignore those fields, so they need no feature level.
 
 pub mod losses;
+pub mod unfilled;
 
 use serde::{Deserialize, Serialize};
 
@@ -282,6 +283,18 @@ kinds! {
     LINK_PAUSED "link_paused" Remark
         "A link is paused" | "{count} links are paused"
         "run `ottla link resume NAME` before the source's retention removes uncopied records";
+    COPIES_UNFILLED "copies_unfilled" Degraded
+        "1 topic is a read-only copy that nothing fills"
+        | "{count} topics are read-only copies that nothing fills"
+        "create a link that matches the topic, so that copying continues; or make it writable with \
+         `ottla link promote LINK --now`; or delete it";
+    RESTORE_UNFINISHED "restore_unfinished" Degraded
+        "The restore of 1 topic has not finished" | "The restore of {count} topics has not finished"
+        "wait for `ottla backup restore`, and run the same command again if it was interrupted; or \
+         delete the topic";
+    TOPICS_READ_ONLY "topics_read_only" Remark
+        "1 topic is read-only on purpose" | "{count} topics are read-only on purpose"
+        "nothing needs to be done; delete a returned topic once you no longer need it here";
     TABLES_FAILING "tables_failing" Degraded
         "The table of 1 topic makes no progress" | "The tables of {count} topics make no progress"
         "remove the named cause; until then retention and compaction wait for these tables";

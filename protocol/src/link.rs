@@ -8,6 +8,8 @@
 pub const RESOURCE_TYPE: i8 = 64;
 /// The key for the source cluster's addresses. A link exists as long as it has this key.
 pub const FROM: &str = "from";
+/// The key for the time at which the link was created.
+pub const CREATED: &str = "created.ms";
 /// The key for the link's state.
 pub const STATE: &str = "state";
 /// The state of a link whose topics have become ordinary topics.

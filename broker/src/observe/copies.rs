@@ -3,6 +3,7 @@
 pub(crate) mod acknowledgements;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Instant;
 
 use ottla_controller::MetadataImage;
@@ -10,6 +11,7 @@ use ottla_controller::Service;
 use ottla_controller::record::ConfigResource;
 use ottla_protocol::health::losses::{self, MissedRecords};
 use ottla_protocol::health::{self, COPY_KINDS, Kind, Problem};
+use ottla_protocol::mirror::MIRROR_OF;
 use ottla_service::{Condition, CopyKind, Failure, FailureKind, Finding, Remark, Subject};
 
 use crate::broker::Broker;
@@ -91,6 +93,25 @@ fn awaited_restore(
         Wait::ForArchive => return None,
     };
     health::AWAITS_RESTORE.of([cause.to_owned()])
+}
+
+/// Returns the problems of the read-only topics that no link fills. They follow from the metadata,
+/// so all nodes report the same ones.
+pub(super) fn unfilled(image: &MetadataImage, now_ms: i64) -> Vec<Problem> {
+    let found = Vec::from_iter(image.topics.iter().filter_map(|topic| {
+        let settings = image
+            .configs
+            .of(&ConfigResource::Topic(Arc::clone(&topic.name)));
+        let mark = settings.get(MIRROR_OF)?;
+        let link = |name: &str| links::keys(image, name);
+        let (kind, cause) = health::unfilled::judge(mark, topic.id.created_ms(), link, now_ms)?;
+        Some((kind, format!("{}: {cause}", topic.name)))
+    }));
+    let of_kind = |kind: &Kind| {
+        let own = found.iter().filter(|it| it.0 == *kind);
+        kind.of(own.map(|it| it.1.clone()))
+    };
+    COPY_KINDS.iter().filter_map(of_kind).collect()
 }
 
 /// Whether this broker may have copies whose services have not been started yet.

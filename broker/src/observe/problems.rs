@@ -69,6 +69,7 @@ pub fn problems(broker: &Broker) -> Vec<Problem> {
     all.extend(health::DECOMMISSIONING.of(nodes(|state| state.is_decommissioning)));
     let deleted = image.topics.hidden_with_name(SCHEMAS_TOPIC);
     all.extend(health::SCHEMAS_DELETED.of(deleted.map(|id| format!("{SCHEMAS_TOPIC}, id {id}"))));
+    all.extend(super::copies::unfilled(&image, broker.clock.wall_ms()));
     all.extend(voters_behind(&quorum));
     let disk_problems = broker.controller.peer_disk_problems(now);
     all.extend(controller_disks(&image, &quorum, &disk_problems));

@@ -10,7 +10,7 @@ use regex::Regex;
 
 pub type Keys = BTreeMap<String, String>;
 
-const CREATED: &str = "created.ms";
+const CREATED: &str = ottla_protocol::link::CREATED;
 const TOPICS: &str = "topics";
 const SOURCE: &str = "source.cluster.id";
 pub(crate) const ROUND: &str = "round";
