@@ -1049,6 +1049,32 @@ fn missed_records_are_reported_after_a_failover_a_new_link_and_a_promotion() -> 
 }
 
 #[test]
+fn purged_repartition_records_are_a_loss_only_if_they_were_not_processed() -> Result<()> {
+    let (source, copy) = (Broker::start_ours(quick)?, Broker::start_ours(quick)?);
+    let (a, b) = (source.bootstrap(), copy.bootstrap());
+    let topics = [("app-done-repartition", 3), ("app-late-repartition", 2)];
+    for (topic, _) in topics {
+        ottla(a, &format!("topic create {topic} -p 1; produce {topic} a"))?;
+    }
+    ottla(b, &format!("link create l --from {a} --topics .*"))?;
+    for (topic, _) in topics {
+        soon_equal(a, b, topic)?;
+    }
+    ottla(b, "link pause l")?;
+    for (topic, processed_to) in topics {
+        ottla(a, &format!("produce {topic} b c d"))?;
+        ottla(a, &format!("group seek app -t {topic} --to {processed_to}"))?;
+        ottla(a, &format!("topic trim {topic} --before 3 --yes"))?;
+    }
+    ottla(b, "link resume l")?;
+    for (topic, _) in topics {
+        soon_equal(a, b, topic)?;
+    }
+    assert_eq!(gaps(b, "l")?, ["app-late-repartition 1..3"]);
+    Ok(())
+}
+
+#[test]
 fn a_loss_ends_when_the_copy_would_have_removed_the_records_too() -> Result<()> {
     let (source, copy) = (Broker::start_ours(quick)?, Broker::start_ours(quick)?);
     let (a, b) = (source.bootstrap(), copy.bootstrap());

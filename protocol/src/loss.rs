@@ -73,6 +73,12 @@ impl Loss {
     }
 }
 
+/// Whether this is the name of a repartition topic. Kafka Streams deletes the records of such a
+/// topic once it has processed them, so no copy can be expected to have them all.
+pub fn is_repartition(topic: &str) -> bool {
+    topic.ends_with("-repartition")
+}
+
 /// The form in which a leader tells the readers of one partition what its links have lost. It has
 /// only the offsets and the time, so a decoded loss names no topic or partition.
 pub mod of_links {

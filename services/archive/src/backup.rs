@@ -108,7 +108,7 @@ pub fn is_archived(topic: &str) -> bool {
 /// Returns whether a topic's own reader deletes its records once it has processed them, so that an
 /// archive cannot be expected to have them all. Kafka Streams does that to its repartition topics.
 pub(crate) fn deletes_own_records(topic: &str) -> bool {
-    topic == SHARE_STATE_TOPIC || topic.ends_with("-repartition")
+    topic == SHARE_STATE_TOPIC || ottla_protocol::loss::is_repartition(topic)
 }
 
 #[derive(Default)]

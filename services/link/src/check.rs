@@ -17,7 +17,7 @@ use ottla_client::cluster::offsets::At;
 use ottla_client::mirror::BatchRange;
 use ottla_client::state::Bounds;
 use ottla_protocol::continuity::{Comparison, Epochs, Position};
-use ottla_protocol::loss::LossCause;
+use ottla_protocol::loss::{LossCause, is_repartition};
 
 use crate::definition::{Link, STOPPED_PREFIX, State};
 use crate::layout::{Leader, LocalTopic};
@@ -55,6 +55,7 @@ pub(crate) enum Question {
     FirstSince(i64),
     FirstOpen,
     LastTimestamp,
+    ProcessedTo,
 }
 
 /// The answers so far. An answer never changes during a check.
@@ -78,6 +79,8 @@ pub(crate) struct Evidence {
     pub first_open: Option<Option<i64>>,
     /// The timestamp of the copy's last batch.
     pub last_timestamp: Option<Option<i64>>,
+    /// The offset that the application of a repartition topic has committed at the source.
+    pub processed_to: Option<Option<i64>>,
 }
 
 #[derive(Clone, Debug)]
@@ -180,6 +183,13 @@ impl Pass<'_> {
 
     fn first_open(&self) -> Decided<Option<i64>> {
         ask(&self.evidence.first_open, Question::FirstOpen).copied()
+    }
+
+    /// Whether the source has removed the records below `end` because nobody needs them any more.
+    fn are_purged(&self, range: &BatchRange, end: i64) -> Decided<bool> {
+        Ok(is_repartition(&self.facts.topic.name)
+            && range.log_start_offset >= end
+            && *ask(&self.evidence.processed_to, Question::ProcessedTo)? >= Some(end))
     }
 
     /// Stores a loss, extended back to the first record of the copy's open transactions. Their

@@ -99,7 +99,7 @@ impl Pass<'_> {
         };
         // Copying goes on, because retention and compaction also remove the evidence from logs that
         // were never truncated.
-        if in_doubt_from < end {
+        if in_doubt_from < end && (is_truncated || !self.are_purged(range, end)?) {
             self.lose(LossCause::Truncated, in_doubt_from..end)?;
         }
         if earlier.was_truncated {

@@ -30,8 +30,10 @@ impl Pass<'_> {
             from => Some(from),
         };
         match from.filter(|from| *from < range.end) {
-            Some(from) => self.lose(LossCause::Removed, from..range.end),
-            None => Ok(()),
+            Some(from) if !self.are_purged(range, range.end)? => {
+                self.lose(LossCause::Removed, from..range.end)
+            }
+            _ => Ok(()),
         }
     }
 

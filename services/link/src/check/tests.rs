@@ -130,6 +130,7 @@ impl Case {
             Question::SourceBatch => to.source_batch = or_default(all.source_batch),
             Question::FirstSince(_) => to.first_since = all.first_since,
             Question::FirstOpen => to.first_open = or_default(all.first_open),
+            Question::ProcessedTo => to.processed_to = or_default(all.processed_to),
             Question::LastTimestamp => to.last_timestamp = or_default(all.last_timestamp),
         }
     }
@@ -325,6 +326,24 @@ fn removed_records_are_a_loss_that_includes_open_transactions() {
     assert_eq!(case.outcome(), "checked, Removed 10..20, fresh, Copy");
     case.answers.first_open = Some(Some(7));
     assert_eq!(case.outcome(), "checked, Removed 7..20 merged, fresh, Copy");
+}
+
+#[test]
+fn purged_repartition_records_are_no_loss_if_their_application_has_processed_them() {
+    let mut case = Case::new().starts_at(20);
+    case.answers.processed_to = Some(Some(20));
+    let both = "Truncated 0..10, checked, Removed 10..20, fresh, Copy";
+    assert_eq!(case.outcome(), both);
+    case.topic.name = "app-count-repartition".to_owned();
+    assert_eq!(case.outcome(), "checked, fresh, Copy");
+    case.answers.processed_to = Some(Some(19));
+    assert_eq!(case.outcome(), "checked, Removed 10..20, fresh, Copy");
+    case.answers.processed_to = Some(None);
+    assert_eq!(case.outcome(), both);
+
+    case.answers.processed_to = Some(Some(20));
+    case.link.truncated.insert(case.key(), "10".to_owned());
+    assert!(case.outcome().starts_with("Truncated 0..10"));
 }
 
 #[test]

@@ -143,6 +143,13 @@ impl Copier {
                     .remove(at);
                 evidence.first_open = Some(first.ok_or_else(|| lacking("lists no producers"))?);
             }
+            Question::ProcessedTo => {
+                evidence.processed_to = Some(match self.processed_to(at) {
+                    Err(error) if error.is_retriable() => return Err(error),
+                    // Without the application's position, the records count as lost.
+                    other => other.unwrap_or(None),
+                });
+            }
             Question::LastTimestamp => {
                 let ours = fetch_one(&mut self.here, own_id, at, last)?;
                 evidence.last_timestamp = Some(ours.headers().last().map(|one| one.max_timestamp));
@@ -186,6 +193,19 @@ impl Copier {
             }
         }
         Ok(())
+    }
+
+    /// Kafka Streams begins the names of an application's topics with its group id and a hyphen.
+    /// If that fits several groups that read the partition, the slowest one counts.
+    fn processed_to(&mut self, at: &At) -> Outcome<Option<i64>> {
+        let mut offsets = Vec::new();
+        for listed in self.source.list_groups(&[], &[])? {
+            let rest = at.0.strip_prefix(&listed.group);
+            if rest.is_some_and(|rest| rest.starts_with('-')) {
+                offsets.extend(self.source.committed(&listed.group)?.remove(at));
+            }
+        }
+        Ok(offsets.into_iter().min())
     }
 
     /// Returns the partition's leader epoch as each broker of the source knows it, or `None` for a
