@@ -1,6 +1,7 @@
 //! Tests links between real clusters: from Apache Kafka and from Ottla, and across crashes.
 
 mod failback;
+mod past;
 
 use ottla_testkit::ports::free_port;
 use ottla_testkit::require;

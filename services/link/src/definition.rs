@@ -19,6 +19,7 @@ pub(crate) const MISSED_PREFIX: &str = "missed.";
 pub const BEGAN_PREFIX: &str = "began.";
 pub(crate) const FIRST_FETCH_PREFIX: &str = "first.";
 pub const CHECKED_PREFIX: &str = "checked.";
+pub(crate) const COMPLETE_PREFIX: &str = "complete.";
 pub(crate) const TRUNCATED_PREFIX: &str = "truncated.";
 pub(crate) const LACKS_PREFIX: &str = "lacks.";
 pub const FENCE_PREFIX: &str = "fence.";
@@ -90,6 +91,9 @@ pub struct Link {
     /// start offset then, and the source's epoch of the last copied record or -1, with commas.
     /// Keyed like `first_fetches`.
     pub checked: Keys,
+    /// For each partition that has caught up with Apache Kafka: when it first did. Keyed like
+    /// `first_fetches`.
+    pub complete: Keys,
     /// For each partition whose source was found truncated and has passed no check since: the end
     /// of the copy. Keyed like `first_fetches`.
     pub truncated: Keys,
@@ -130,6 +134,7 @@ impl Link {
             began: below(BEGAN_PREFIX),
             first_fetches: below(FIRST_FETCH_PREFIX),
             checked: below(CHECKED_PREFIX),
+            complete: below(COMPLETE_PREFIX),
             truncated: below(TRUNCATED_PREFIX),
             fences: below(FENCE_PREFIX),
             promoted: below(PROMOTED_PREFIX),

@@ -5,6 +5,7 @@
 //! two clusters. The other modules contain only decisions, and use neither sockets nor clocks.
 
 pub mod admin;
+pub mod arrivals;
 mod check;
 pub mod compare;
 pub mod definition;

@@ -8,6 +8,7 @@ use ottla_protocol::continuity::Position;
 use ottla_service::{Failure, FailureKind};
 use serde::{Deserialize, Serialize};
 
+use crate::arrivals::Arrivals;
 use crate::gaps::Gap;
 
 /// The maximum length of a message. Part of the text comes from the other cluster, and a line must
@@ -76,6 +77,8 @@ pub struct Progress {
     /// The send time of the last fetch whose response showed that the copy had caught up.
     #[serde(skip)]
     pub copied_ms: Option<i64>,
+    #[serde(skip)]
+    pub arrivals: Arrivals,
     /// Up to this time, the source topic had no partition that the copy lacks. It is 0 as long as
     /// every check of the source has found such a partition.
     #[serde(skip)]

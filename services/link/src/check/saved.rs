@@ -9,7 +9,7 @@ use crate::definition::{CHECKED_PREFIX, Link};
 use crate::layout::LocalTopic;
 
 /// Returns the part of a partition's metadata keys that follows their prefix.
-pub(super) fn key_of(at: &At, topic: &LocalTopic) -> String {
+pub(crate) fn key_of(at: &At, topic: &LocalTopic) -> String {
     format!("{}.{}", topic.id, at.1)
 }
 

@@ -18,7 +18,8 @@ use ottla_service::{Context, Failure, Job, JobHandle, Next};
 
 use self::inherit::SourceGaps;
 use super::planner::Remote;
-use super::{IDLE_INTERVAL, Run};
+use super::{IDLE_INTERVAL, Run, SOURCE_LAG_MS};
+use crate::check::saved::key_of;
 use crate::definition::{Link, State};
 use crate::layout::{Leader, LocalTopic};
 use crate::report::failed;
@@ -280,14 +281,22 @@ impl Copier {
         let run = Arc::clone(&self.run);
         let leaders = all_on(run.node.id(), ranges.keys());
         let mut to_write = ranges.clone();
+        let mut dated = BTreeMap::new();
         for (at, range) in &mut to_write {
-            range.log_start_offset = self.start_of_copy(link, &share[at], at, range);
+            let topic = &share[at];
+            range.log_start_offset = self.start_of_copy(link, topic, at, range);
+            let arrivals = run.note(at, |one| one.arrivals).unwrap_or_default();
+            let mut arrivals = arrivals.of(topic.id);
+            let was_complete = link.complete.contains_key(&key_of(at, topic));
+            arrivals.date(range, was_complete, wall_ms());
+            dated.insert(at.clone(), arrivals);
         }
         let write = || {
             for (at, written) in self.here.write_ranges(&leaders, &to_write) {
                 match written {
                     Ok(()) => {
                         let range = &to_write[&at];
+                        run.note(&at, |one| one.arrivals = dated[&at]);
                         if let Some(state) = self.states.get_mut(&at) {
                             state.marks = Some((range.log_start_offset, range.high_watermark));
                             let start = run.node.log_start_offset(state.topic_id, at.1);
@@ -320,8 +329,10 @@ impl Copier {
             high_watermark,
             ..
         } = *range;
+        let mut of_kafka = None;
         if let Some(state) = self.states.get_mut(at) {
             state.end = end;
+            of_kafka = (!state.source_gaps.has_answered).then_some(state.topic_id);
         }
         let last = range.headers().last();
         let stamp_ms = last.map(|header| header.max_timestamp);
@@ -339,6 +350,12 @@ impl Copier {
             if end >= high_watermark {
                 progress.copied_ms = Some(self.asked_ms);
                 progress.is_watched = true;
+                if let Some(topic_id) = of_kafka {
+                    progress.arrivals = progress.arrivals.of(topic_id);
+                    progress
+                        .arrivals
+                        .note_complete(self.asked_ms - SOURCE_LAG_MS);
+                }
             }
             if end >= high_watermark || self.is_response_full {
                 progress.moved_at = Some(now());

@@ -253,6 +253,7 @@ impl MetadataSync<'_> {
         let mut purged = Vec::new();
         for (prefix, keys) in [
             (CHECKED_PREFIX, &link.checked),
+            (crate::definition::COMPLETE_PREFIX, &link.complete),
             (FIRST_FETCH_PREFIX, &link.first_fetches),
             (TRUNCATED_PREFIX, &link.truncated),
         ] {

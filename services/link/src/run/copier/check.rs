@@ -23,7 +23,7 @@ use super::{Copier, ONE_BATCH, Share, all_on};
 use crate::admin::stored;
 use crate::check::{Action, Check, Evidence, Facts, Question, Step, Verdict, saved};
 use crate::compare::batches;
-use crate::definition::{Link, MISSED_PREFIX};
+use crate::definition::{COMPLETE_PREFIX, Link, MISSED_PREFIX};
 use crate::gaps::Gap;
 use crate::layout::{Layout, LocalTopic, stored_stop};
 use crate::report::{Health, failed, retrying};
@@ -265,13 +265,21 @@ impl Copier {
         Ok(ours.map_or(Comparison::NotCompared, |ours| ours.compare(&theirs)))
     }
 
-    /// Stores each new leader epoch of the source, and that of the last copied record.
+    /// Stores each new leader epoch of the source, and that of the last copied record. Also stores
+    /// that a copy has been complete, which the next leader needs for its append times.
     pub(super) fn save_checks(&mut self, link: &Link, share: &Share) {
         if now() < self.save_at {
             return;
         }
-        let changes = Vec::from_iter(share.iter().filter_map(|(at, topic)| {
+        let mut changes = Vec::from_iter(share.iter().filter_map(|(at, topic)| {
             saved::change(link, at, topic, &self.run.note(at, |one| one.checked)??)
+        }));
+        changes.extend(share.iter().filter_map(|(at, topic)| {
+            let arrivals = self.run.note(at, |one| one.arrivals.of(topic.id))?;
+            let time_ms = arrivals.complete_ms()?;
+            let key = saved::key_of(at, topic);
+            let is_new = !link.complete.contains_key(&key);
+            is_new.then(|| (format!("{COMPLETE_PREFIX}{key}"), Some(time_ms.to_string())))
         }));
         for some in changes.chunks(KEYS_PER_REQUEST) {
             if let Err(error) = stored::change(&mut self.here, &link.name, some.to_vec()) {

@@ -32,6 +32,8 @@ pub(super) struct SourceGaps {
     /// When to ask again without new records. It is set only if the source is a mirror.
     ask_at: Option<Instant>,
     gaps: Vec<Loss>,
+    /// Only Ottla answers. It also sends append times with its batches.
+    pub(super) has_answered: bool,
     /// The gaps that are stored, or that the copy does not have.
     handled: Vec<Range<i64>>,
 }
@@ -75,6 +77,7 @@ impl Copier {
                     if let Some(state) = self.states.get_mut(at) {
                         let is_mirror = position.as_ref().is_some_and(|it| it.bounds.is_mirror);
                         let source = &mut state.source_gaps;
+                        source.has_answered = position.is_some();
                         source.asked = state.checked;
                         source.ask_at = is_mirror.then(|| now() + IDLE_INTERVAL);
                         source.gaps = position.map(|it| it.link_gaps).unwrap_or_default();
