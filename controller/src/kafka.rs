@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use ottla_protocol::batch::BatchHeader;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId};
+use ottla_security::credential::{ScramCredential, ScramMechanism};
 use ottla_storage::disk::{Disk, DiskFile};
 use ottla_storage::layout::{KAFKA_METADATA_DIR, SegmentFile};
 use ottla_storage::log::inspect::dump::{self, Item};
@@ -244,6 +245,16 @@ impl KafkaMetadata {
             let of = |key: &(i8, String, String)| key.0 == record::TOPIC && key.1 == name;
             self.configs.retain(|key, _| !of(key));
         }
+    }
+
+    /// Returns the SCRAM credentials, each with the name of its user.
+    pub fn users(&self) -> Vec<(String, ScramMechanism, ScramCredential)> {
+        let image = self.security.image();
+        let users = image.credentials.scram.iter().flat_map(|(name, all)| {
+            all.iter()
+                .map(|(mechanism, keys)| (name.to_string(), *mechanism, keys.clone()))
+        });
+        users.collect()
     }
 
     /// Converts the cluster to Ottla's records, with `node` as the leader of every partition.

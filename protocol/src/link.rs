@@ -6,7 +6,8 @@
 
 /// The resource type of links: the next bit after Kafka's resource types.
 pub const RESOURCE_TYPE: i8 = 64;
-/// The key for the source cluster's addresses. A link exists as long as it has this key.
+/// The key for the source cluster's addresses. A link exists as long as it has this key. A change
+/// that sets it removes the client properties that it does not set too.
 pub const FROM: &str = "from";
 /// The key for the time at which the link was created.
 pub const CREATED: &str = "created.ms";
@@ -20,6 +21,14 @@ pub const FOLLOWED_PREFIX: &str = "followed.";
 pub const KEPT_PREFIX: &str = "kept.";
 /// The prefix of the client properties for connecting to the source. They are never returned.
 pub const CLIENT_PREFIX: &str = "client.";
+/// The key that makes a link copy ACLs. Only a super user may set it, because no ACL of the source
+/// can lock such a user out.
+pub const ACLS: &str = "acls";
+/// The key that makes a link copy quotas. Setting it needs the right to change quotas.
+pub const QUOTAS: &str = "quotas";
+/// A link's name with this suffix describes the result of its last comparison. That shows what the
+/// link's credentials can see, so reading it needs the right to change links.
+pub const CHECK_SUFFIX: &str = "+check";
 /// A name that no link can have. Its keys are the offsets that the copies of all links have missed.
 /// They can be changed like those of a link, and are returned only as lines of a report.
 pub const LOSSES: &str = "+losses";

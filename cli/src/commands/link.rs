@@ -1,6 +1,9 @@
 //! `ottla link`: arguments and tables; [`ottla_link::admin`] does the work.
 
-use std::path::PathBuf;
+mod alter;
+mod check;
+
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -8,13 +11,14 @@ use ottla_client::cluster::{ClientOptions, Cluster};
 use ottla_client::error::Error;
 use ottla_client::values::show_time;
 use ottla_link::admin::{self, Lacking, Status};
-use ottla_link::definition::Link;
+use ottla_link::definition::{Keys, Link};
 use ottla_link::report::{Health, Progress};
 use serde_json::json;
 
 use crate::access::{access, is_of_security, java_options, msk};
 use crate::arguments::{BOOTSTRAP, CLIENT_ID, ClientArgs, addresses, properties};
-use crate::fault::Outcome;
+use crate::commands::user::import::{Imported, KafkaUsers};
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, log_notice, notice, put, table};
 
 const SHARES_AWS_KEY: &str = "OTTLA_LINKS_USE_AWS_CREDENTIALS";
@@ -28,6 +32,17 @@ pub(crate) enum LinkCommand {
     /// prefix of the source topic, copying resumes at its end. Use this to fail back after a
     /// failover.
     Create(CreateArgs),
+    /// Say what would stop or change in a move from a cluster, or what a link has not copied
+    ///
+    /// With --from, the command assesses that cluster, and needs no Ottla cluster. With a link's
+    /// name, the brokers compare both clusters with the link's credentials; with --source-config,
+    /// the command does so itself. The exit code is 8 if something differs, and 7 if nothing
+    /// differs but something could not be compared.
+    Check(check::CheckArgs),
+    /// Change a link's addresses, credentials or topics, or whether it copies ACLs and quotas
+    ///
+    /// New addresses and client properties are tested first, and replace all the old ones.
+    Alter(alter::AlterArgs),
     /// Show all links and their lag
     List,
     /// Show the lag and the last error of each partition
@@ -65,22 +80,75 @@ pub(crate) struct CreateArgs {
     /// Mirror current and future topics whose whole name matches; may be repeated
     #[arg(long, value_name = "REGEX", required = true)]
     topics: Vec<String>,
-    /// A Kafka client properties file for the source; files that it names must exist on every
-    /// broker
-    #[arg(long, value_name = "FILE")]
-    source_config: Option<PathBuf>,
-    /// One client property for the source; may be repeated
-    #[arg(long, value_name = "KEY=VALUE")]
-    source_property: Vec<String>,
+    /// Leave out the topics whose whole name matches; may be repeated
+    #[arg(long, value_name = "REGEX")]
+    exclude: Vec<String>,
+    #[command(flatten)]
+    source: SourceArgs,
+    /// Also follow all ACLs of the source; this needs a super user
+    #[arg(long)]
+    acls: bool,
+    /// Also follow all quotas of the source
+    #[arg(long)]
+    quotas: bool,
+    /// Import the source's SCRAM users from a copy of a KRaft directory, like `ottla user import`
+    #[arg(long, value_name = "DIR")]
+    users_from: Option<PathBuf>,
     /// If a local topic has records that the source lacks, move them to set-aside-N.TOPIC, and
     /// copy the source's records from there on
     #[arg(long)]
     set_aside: bool,
 }
 
+#[derive(Debug, Args)]
+struct SourceArgs {
+    /// A Kafka client properties file for the source; for a link, files that it names must exist on
+    /// every broker
+    #[arg(long, value_name = "FILE")]
+    source_config: Option<PathBuf>,
+    /// One client property for the source; may be repeated
+    #[arg(long, value_name = "KEY=VALUE")]
+    source_property: Vec<String>,
+}
+
+impl SourceArgs {
+    fn is_given(&self) -> bool {
+        self.source_config.is_some() || !self.source_property.is_empty()
+    }
+
+    fn properties(&self) -> Outcome<Keys> {
+        let file = self.source_config.as_deref();
+        let pairs = &self.source_property;
+        // The file is for the source cluster, so the commands that hints suggest must not use it.
+        let mut properties = properties(file, pairs, "--source-property", &[], |_| ())?;
+        properties.retain(|key, _| key == CLIENT_ID || is_of_security(key));
+        java_options::add_jaas_file(&mut properties);
+        Ok(properties)
+    }
+
+    /// Connects to the source of an existing link, whose own credentials no command can read.
+    fn connect(&self, link: &Link, client: &ClientArgs) -> Outcome<Cluster> {
+        let source = Cluster::connect(options_of(link, client.timeout)?);
+        let source = source.and_then(|mut it| it.metadata(Some(&[]), false).map(|_| it));
+        Ok(source.map_err(|error| match self.is_given() {
+            true => error,
+            false => error.hint(
+                "this command cannot use the link's stored credentials; if the source needs any, \
+                 add --source-config",
+            ),
+        })?)
+    }
+}
+
 pub(crate) fn run(command: &LinkCommand, client: &ClientArgs) -> Outcome {
+    // An assessment needs no destination.
+    if let LinkCommand::Check(args) = command {
+        return check::run(args, client);
+    }
     let here = &mut client.connect()?;
     match command {
+        LinkCommand::Check(_) => {}
+        LinkCommand::Alter(args) => alter::run(args, here, client)?,
         LinkCommand::Create(args) => create(args, here, client)?,
         LinkCommand::List => {
             let names = admin::names(here)?;
@@ -130,29 +198,63 @@ pub(crate) fn run(command: &LinkCommand, client: &ClientArgs) -> Outcome {
 }
 
 fn create(args: &CreateArgs, here: &mut Cluster, client: &ClientArgs) -> Outcome {
-    let file = args.source_config.as_deref();
-    let pairs = &args.source_property;
-    // The file is for the source cluster, so the commands that hints suggest must not use it.
-    let mut properties = properties(file, pairs, "--source-property", &[], |_| ())?;
-    properties.retain(|key, _| key == CLIENT_ID || is_of_security(key));
-    java_options::add_jaas_file(&mut properties);
     let link = Link {
         name: args.name.clone(),
         from: args.from.clone(),
         topics: args.topics.join("|"),
-        client: properties,
+        exclude: args.exclude.join("|"),
+        copies_acls: args.acls,
+        copies_quotas: args.quotas,
+        client: args.source.properties()?,
         ..Link::default()
     };
     let source = &mut Cluster::connect(options_of(&link, client.timeout)?)?;
+    // The users come first, because the command cannot be repeated once the link exists.
+    if let Some(dir) = &args.users_from {
+        link.matcher().map(drop)?;
+        import_users(dir, source, here)?;
+    }
     let status = admin::create(here, source, link, args.set_aside)?;
     let topics = match status.topics().join(", ") {
         none if none.is_empty() => format!("no topic matches '{}' yet", status.link.topics),
         some => some,
     };
     notice!("link \"{}\" follows {}: {topics}", args.name, args.from);
+    report_change(status, args.acls || args.quotas, client.output)
+}
+
+fn import_users(dir: &Path, source: &mut Cluster, here: &mut Cluster) -> Outcome {
+    let users = KafkaUsers::read(dir)?;
+    let theirs = source.metadata(Some(&[]), false)?.cluster_id;
+    let theirs = theirs.as_deref().unwrap_or_default();
+    if let Some(other) = users.cluster_id.as_deref().filter(|id| *id != theirs) {
+        let what = format!("{} does not belong to the source", dir.display());
+        let why = format!("it belongs to cluster {other}, and the source is {theirs}");
+        return Err(Fault::usage(what).why(why));
+    }
+    let outcomes = users.import(here, &[])?;
+    let (kept, imported): (Vec<_>, Vec<_>) = outcomes.iter().partition(|it| it.1 == Imported::Kept);
+    notice!(
+        "{} user(s) have their passwords from the source",
+        imported.len()
+    );
+    for (name, _) in kept {
+        notice!("user \"{name}\" exists already, and keeps its password; see `ottla user import`");
+    }
+    Ok(())
+}
+
+/// Prints the state of a new or changed link. Fails if its first round has failed although the
+/// command `has_asked_for_more` than topics, because those may be missing.
+fn report_change(status: Status, has_asked_for_more: bool, output: OutputFormat) -> Outcome {
     remarks(&status);
-    if client.output != OutputFormat::Table {
-        summary(&[status]).print(client.output);
+    let has_failed = status.round.iter().any(|round| round.last_error.is_some());
+    if output != OutputFormat::Table {
+        summary(&[status]).print(output);
+    }
+    if has_asked_for_more && has_failed {
+        let what = "the link is stored, but has not copied everything yet";
+        return Err(Fault::new("E2029", Exit::Partial, what));
     }
     Ok(())
 }

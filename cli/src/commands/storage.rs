@@ -17,6 +17,7 @@ use clap::Subcommand;
 
 use crate::fault::Outcome;
 use crate::output::OutputFormat;
+pub(super) use directory::open as open_unlocked;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum StorageCommand {

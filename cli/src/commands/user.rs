@@ -1,6 +1,8 @@
 //! `ottla user`: manages SCRAM users. Passwords are salted and hashed locally and never sent. No
 //! flag takes a password, because other users of the machine can read command lines.
 
+pub(super) mod import;
+
 use ottla_admin::users;
 use ottla_client::error::ErrorKind;
 use ottla_client::tokens;
@@ -30,6 +32,11 @@ pub(crate) enum UserCommand {
     List,
     /// Create a user for SCRAM-SHA-256 and SCRAM-SHA-512, and print a random password
     Create(CreateArgs),
+    /// Copy the SCRAM users of an Apache Kafka cluster, with their passwords
+    ///
+    /// The keys are read from a copy of a KRaft node's directory, which may be taken while the node
+    /// runs. An existing user keeps its password.
+    Import(import::ImportArgs),
     /// Delete a user, end its connections, and list its delegation tokens; its ACLs and quotas
     /// remain
     Delete {
@@ -64,6 +71,7 @@ pub(crate) fn run(command: &UserCommand, client: &ClientArgs) -> Outcome {
     match command {
         UserCommand::List => list(client),
         UserCommand::Create(args) => create(args, client),
+        UserCommand::Import(args) => import::run(args, client),
         UserCommand::Delete {
             name,
             yes,

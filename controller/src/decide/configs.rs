@@ -36,6 +36,7 @@ pub(super) fn alter(
             target(image, limits, alteration)
         };
         let result = result.and_then(|mut target| {
+            super::links::forget_credentials(alteration, &mut target);
             super::links::note_own_keys(image, alteration, &mut target);
             let truncations = super::links::take_truncations(image, resource, &mut target)?;
             let epochs = super::mirrors::epochs(image, resource, &target)?;
@@ -104,7 +105,18 @@ fn target(
             target
         }
     };
-    check_values(limits, &target)?;
+    // A link has several keys for each of its topics and partitions.
+    let config_keys_max = match super::links::is_link(&alteration.resource) {
+        true => limits.partitions_max.max(limits.config_keys_max),
+        false => limits.config_keys_max,
+    };
+    check_values(
+        &Limits {
+            config_keys_max,
+            ..*limits
+        },
+        &target,
+    )?;
     Ok(target)
 }
 

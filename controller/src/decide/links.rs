@@ -1,6 +1,5 @@
-//! The two decisions about the copies of links that must be atomic with a change of configuration:
-//! which settings are a copy's own, and the truncations of a failback. See
-//! [`ottla_protocol::link`].
+//! The decisions about links that must be atomic with a change of configuration: which settings are
+//! a copy's own, the truncations of a failback, and a new connection. See [`ottla_protocol::link`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,6 +19,22 @@ use crate::version::Level;
 fn is_copy(configs: &Configs) -> bool {
     let mark = configs.get(MIRROR_OF);
     mark.is_some_and(|mark| mark.starts_with("link:"))
+}
+
+pub(super) fn is_link(resource: &ConfigResource) -> bool {
+    matches!(resource, ConfigResource::Group(name) if name.starts_with(STORED_PREFIX))
+}
+
+/// A change of a link's address removes the client properties that it does not name, so that a
+/// stored password is never sent to an address that somebody else has chosen.
+pub(super) fn forget_credentials(alteration: &ConfigAlteration, target: &mut Configs) {
+    if let ConfigChange::Incremental(ops) = &alteration.change
+        && is_link(&alteration.resource)
+        && ops.iter().any(|(key, _)| &**key == link::FROM)
+    {
+        let named = BTreeSet::from_iter(ops.iter().map(|(key, _)| key));
+        target.retain(|key, _| !key.starts_with(link::CLIENT_PREFIX) || named.contains(key));
+    }
 }
 
 /// Adds the keys that a user sets on a copy to its own keys, and removes those that a user resets.

@@ -47,19 +47,23 @@ impl Security {
         }
     }
 
-    pub(super) fn adopt(&self, leave_out: bool, adopted: &mut Adopted) {
+    /// Replays the records, so that deleted credentials are gone.
+    pub(super) fn image(&self) -> MetadataImage {
         let acls = self
             .acls
             .values()
             .flatten()
             .cloned()
             .map(SecurityRecord::Acl);
-        // Replay the records into an image first, so that deleted credentials are not written
-        // again.
         let mut image = MetadataImage::empty();
         for record in acls.chain(self.records.iter().cloned()) {
             image.apply(&MetadataRecord::Security(record));
         }
+        image
+    }
+
+    pub(super) fn adopt(&self, leave_out: bool, adopted: &mut Adopted) {
+        let image = self.image();
         adopted.records.extend(image.snapshot());
         if image.acls.iter().next().is_some() {
             let note = "the ACLs protect nothing unless authorizer.class.name is set, as in Kafka";

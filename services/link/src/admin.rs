@@ -1,8 +1,10 @@
 //! Administrative operations on links. Every step leaves a state from which the command can safely
 //! be repeated.
 
+mod alter;
+mod check;
 mod create;
-mod failback;
+pub(crate) mod failback;
 mod level;
 mod promote;
 mod status;
@@ -13,11 +15,13 @@ use ottla_client::cluster::Cluster;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_protocol::link::STATE;
 
+pub use alter::{Change, Connection, alter};
+pub use check::{check, check_records, differences};
 pub use create::create;
 pub use level::{require_moves, supports_moves};
 pub use promote::{Lacking, promote};
 pub use status::{Status, status};
-pub use stored::names;
+pub use stored::{existing, names};
 
 use crate::definition::{Keys, Link, STOPPED_PREFIX, State, unproven_mark};
 

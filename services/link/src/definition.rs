@@ -4,14 +4,20 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
 use ottla_client::error::{Error, Outcome};
-use ottla_protocol::link::{CLIENT_PREFIX, FOLLOWED_PREFIX, FROM, KEPT_PREFIX, PROMOTED, STATE};
+use ottla_protocol::link::{
+    ACLS, CLIENT_PREFIX, FOLLOWED_PREFIX, FROM, KEPT_PREFIX, PROMOTED, QUOTAS, STATE,
+};
 use ottla_protocol::types::TopicId;
 use regex::Regex;
 
 pub type Keys = BTreeMap<String, String>;
 
 const CREATED: &str = ottla_protocol::link::CREATED;
-const TOPICS: &str = "topics";
+pub(crate) const TOPICS: &str = "topics";
+pub(crate) const EXCLUDE: &str = "exclude";
+const WHOLE: &str = "whole";
+pub(crate) const CHECK: &str = "check";
+pub(crate) const MADE_PREFIX: &str = "made.";
 const SOURCE: &str = "source.cluster.id";
 pub(crate) const ROUND: &str = "round";
 pub(crate) const STOPPED_PREFIX: &str = "stopped.";
@@ -62,6 +68,17 @@ pub struct Link {
     pub from: String,
     /// A regular expression that must match the whole topic name.
     pub topics: String,
+    /// Like `topics`, for the topics that are left out.
+    pub exclude: String,
+    /// Whether copies get the source's replicas and all its effective settings. Links from before
+    /// feature level 3 copy less.
+    pub is_whole: bool,
+    pub copies_acls: bool,
+    pub copies_quotas: bool,
+    /// The hashes of the ACLs and quotas that the link has created.
+    pub made: Keys,
+    /// A counter that a command increments to request a comparison.
+    pub check: i64,
     pub source_cluster_id: String,
     pub client: Keys,
     pub state: State,
@@ -101,8 +118,8 @@ pub struct Link {
     pub fences: Keys,
     /// The topics that were promoted while the link went on, by name.
     pub promoted: Keys,
-    /// `topics`, compiled when it is first needed.
-    pub pattern: OnceLock<Result<Regex, regex::Error>>,
+    /// `topics` and `exclude`, compiled when they are first needed.
+    pub patterns: OnceLock<Outcome<[Regex; 2]>>,
 }
 
 impl Link {
@@ -119,6 +136,12 @@ impl Link {
             created_ms: text(CREATED).parse().unwrap_or(0),
             from: text(FROM),
             topics: text(TOPICS),
+            exclude: text(EXCLUDE),
+            is_whole: text(WHOLE) == "true",
+            copies_acls: text(ACLS) == "true",
+            copies_quotas: text(QUOTAS) == "true",
+            made: below(MADE_PREFIX),
+            check: text(CHECK).parse().unwrap_or(0),
             source_cluster_id: text(SOURCE),
             client: below(CLIENT_PREFIX),
             // Treat an unknown state, written by a later version, as paused.
@@ -138,7 +161,7 @@ impl Link {
             truncated: below(TRUNCATED_PREFIX),
             fences: below(FENCE_PREFIX),
             promoted: below(PROMOTED_PREFIX),
-            pattern: OnceLock::new(),
+            patterns: OnceLock::new(),
         }
     }
 
@@ -151,6 +174,15 @@ impl Link {
             (SOURCE, self.source_cluster_id.clone()),
             (STATE, self.state.name().to_owned()),
         ];
+        let flags = [
+            (WHOLE, self.is_whole),
+            (ACLS, self.copies_acls),
+            (QUOTAS, self.copies_quotas),
+        ];
+        let flags = flags.into_iter().filter(|(_, is_on)| *is_on);
+        let flags = flags.map(|(key, _)| (key, true.to_string()));
+        let exclude = (!self.exclude.is_empty()).then(|| (EXCLUDE, self.exclude.clone()));
+        let own = own.into_iter().chain(flags).chain(exclude);
         let client = self.client.iter();
         let client = client.map(|(key, value)| (format!("{CLIENT_PREFIX}{key}"), value.clone()));
         client
@@ -166,9 +198,16 @@ impl Link {
         missed.map(|(_, note)| note.clone()).collect()
     }
 
-    fn compiled(&self) -> &Result<Regex, regex::Error> {
-        let compile = || Regex::new(&format!("^(?:{})$", self.topics));
-        self.pattern.get_or_init(compile)
+    fn compiled(&self) -> &Outcome<[Regex; 2]> {
+        let compile = |pattern: &String| {
+            Regex::new(&format!("^(?:{pattern})$")).map_err(|error| {
+                Error::invalid_input(format!("\"{pattern}\" is not a regular expression"))
+                    .why(error.to_string())
+                    .hint("use '.*' to match all topics")
+            })
+        };
+        let compile_both = || Ok([compile(&self.topics)?, compile(&self.exclude)?]);
+        self.patterns.get_or_init(compile_both)
     }
 
     /// Returns whether the link follows this topic. Topics that start with two underscores are
@@ -176,17 +215,15 @@ impl Link {
     pub fn matches(&self, name: &str) -> bool {
         !name.starts_with("__")
             && !self.promoted.contains_key(name)
-            && self.compiled().as_ref().is_ok_and(|it| it.is_match(name))
+            && self
+                .compiled()
+                .as_ref()
+                .is_ok_and(|[topics, exclude]| topics.is_match(name) && !exclude.is_match(name))
     }
 
     /// Returns [`Link::matches`] as a closure, or an error if the pattern is invalid.
     pub fn matcher(&self) -> Outcome<impl Fn(&str) -> bool> {
-        if let Err(error) = self.compiled() {
-            let what = format!("\"{}\" is not a regular expression", self.topics);
-            return Err(Error::invalid_input(what)
-                .why(error.to_string())
-                .hint("use '.*' to match all topics"));
-        }
+        self.compiled().as_ref().map_err(Error::clone)?;
         Ok(|name: &str| self.matches(name))
     }
 }

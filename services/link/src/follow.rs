@@ -2,12 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use ottla_client::configuration::Changed;
+use ottla_client::cluster::ListedGroup;
+use ottla_client::configuration::{Changed, SOURCE_DEFAULT, SOURCE_TOPIC};
+use ottla_client::group::configs;
 use ottla_protocol::link::{OWN_KEYS, is_kept, own_keys};
+use ottla_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 
-use crate::definition::Keys;
+use crate::definition::{FENCE_MESSAGE_BYTES, Keys};
 
 pub(crate) const TIERED: &str = "remote.storage.enable";
+pub(crate) const MIN_ISR: &str = "min.insync.replicas";
+pub(crate) const MESSAGE_BYTES: &str = "max.message.bytes";
 const POLICY: &str = "cleanup.policy";
 const RETENTION: [&str; 2] = ["retention.bytes", "retention.ms"];
 /// The settings that a copy takes from a tiered source, if this cluster has a tier.
@@ -29,6 +34,28 @@ const EFFECTIVE: [&str; 10] = [
     "retention.ms",
 ];
 
+/// A whole link always copies these too, because their defaults differ between releases of Kafka.
+const TIMESTAMP_LIMITS: [&str; 2] = [
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+];
+/// Kafka before 4.0 has this key for both limits.
+const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
+
+/// A whole link also copies these if they are configured on the source's brokers. The remaining
+/// keys that topics inherit describe the brokers' disks.
+const CONFIGURED: [&str; 9] = [
+    "compression.gzip.level",
+    "compression.lz4.level",
+    "compression.zstd.level",
+    "max.decompressed.message.bytes",
+    "min.cleanable.dirty.ratio",
+    MIN_ISR,
+    "segment.bytes",
+    "segment.jitter.ms",
+    "segment.ms",
+];
+
 /// Prefixes of the settings that are specific to one cluster's brokers and storage.
 const CLUSTER_SPECIFIC: [&str; 7] = [
     "follower.replication.",
@@ -46,6 +73,53 @@ fn is_shared(key: &str) -> bool {
 
 pub fn is_followed(key: &str, is_set_on_topic: bool) -> bool {
     EFFECTIVE.contains(&key) || is_set_on_topic && is_shared(key)
+}
+
+/// Returns the settings that a copy takes from a source topic, apart from tiering. They never
+/// include a fence.
+pub fn source_settings(described: &[DescribeConfigsResourceResult], is_whole: bool) -> Keys {
+    let mut settings = Keys::new();
+    let mut difference = None;
+    for one in described {
+        let (key, Some(value)) = (one.name.as_str(), one.value.as_deref()) else {
+            continue;
+        };
+        let is_configured = one.config_source != SOURCE_DEFAULT && CONFIGURED.contains(&key);
+        let is_added = is_whole && (is_configured || TIMESTAMP_LIMITS.contains(&key));
+        match (key, value) {
+            (TIMESTAMP_DIFFERENCE, _) if is_whole => difference = Some(value),
+            // The lowest value must not replace a safer default of this cluster.
+            (MESSAGE_BYTES, FENCE_MESSAGE_BYTES) | (MIN_ISR, "1") => {}
+            _ if is_added || is_followed(key, one.config_source == SOURCE_TOPIC) => {
+                settings.insert(key.to_owned(), value.to_owned());
+            }
+            _ => {}
+        }
+    }
+    for (key, difference) in TIMESTAMP_LIMITS
+        .into_iter()
+        .filter_map(|key| Some((key, difference?)))
+    {
+        if settings
+            .get(key)
+            .is_none_or(|it| it.parse() == Ok(i64::MAX))
+        {
+            settings.insert(key.to_owned(), difference.to_owned());
+        }
+    }
+    settings
+}
+
+/// Leaves out a `min.insync.replicas` that a copy with this many replicas could never meet.
+pub fn fit_min_isr(wanted: &mut Keys, replicas: usize) {
+    let fits = |value: &String| value.parse().is_ok_and(|min: usize| min <= replicas);
+    wanted.retain(|key, value| key != MIN_ISR || fits(value));
+}
+
+/// Returns whether a group of this type can have settings that affect it.
+pub(crate) fn has_keys(listed: &ListedGroup) -> bool {
+    let kind = listed.kind.as_deref().unwrap_or_default();
+    configs::depends_on_keys(listed) || kind.eq_ignore_ascii_case("consumer")
 }
 
 /// Returns whether a copy without a list of own keys may override this setting. These settings
@@ -244,4 +318,42 @@ pub fn group_changes(here: &Changed, mut source: Changed) -> Changed {
 /// link itself committed it. Any other offset was committed by a consumer of the copy.
 pub fn should_replace_offset(here: Option<i64>, wanted: i64, last_put: Option<i64>) -> bool {
     here.is_none_or(|here| here <= wanted || Some(here) == last_put)
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_client::cluster::str_bytes;
+
+    use super::*;
+
+    /// Each setting is `SOURCE:KEY=VALUE`, where 1 is the topic, 4 a broker's file and 5 a default.
+    fn copied(settings: &str, is_whole: bool) -> String {
+        let described = settings.split(' ').map(|one| {
+            let (source, pair) = one.split_once(':').unwrap();
+            let (key, value) = pair.split_once('=').unwrap();
+            DescribeConfigsResourceResult::default()
+                .with_config_source(source.parse().unwrap())
+                .with_name(str_bytes(key))
+                .with_value(Some(str_bytes(value)))
+        });
+        let copied = source_settings(&Vec::from_iter(described), is_whole).into_iter();
+        Vec::from_iter(copied.map(|(key, value)| format!("{key}={value}"))).join(" ")
+    }
+
+    #[test]
+    fn only_a_whole_link_copies_more_and_no_link_copies_a_fence() {
+        let source = "1:max.message.bytes=78 5:message.timestamp.after.max.ms=9 \
+            1:min.insync.replicas=2 5:retention.ms=1 5:segment.bytes=3 4:segment.ms=4 4:flush.ms=5";
+        assert_eq!(copied(source, false), "retention.ms=1");
+        let whole =
+            "message.timestamp.after.max.ms=9 min.insync.replicas=2 retention.ms=1 segment.ms=4";
+        assert_eq!(copied(source, true), whole);
+    }
+
+    #[test]
+    fn the_timestamp_difference_of_older_releases_becomes_both_limits() {
+        let source = format!("4:{TIMESTAMP_DIFFERENCE}=7 1:message.timestamp.after.max.ms=2");
+        let limits = "message.timestamp.after.max.ms=2 message.timestamp.before.max.ms=7";
+        assert_eq!(copied(&source, true), limits);
+    }
 }

@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_client::cluster::name_of;
 use ottla_client::cluster::offsets::{At, Leaders};
+use ottla_client::cluster::{Cluster, name_of};
 use ottla_client::mirror::MIRROR_OF;
+use ottla_client::topics::Factors;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::MetadataResponse;
 use ottla_protocol::types::TopicId;
@@ -158,12 +159,23 @@ impl Layout {
             };
             let hint = format!(
                 "delete the copy, or keep it as an ordinary topic with `ottla topic config {} \
-                 --reset {MIRROR_OF}` and create the link again with --topics that do not match it",
-                copy.name
+                 --reset {MIRROR_OF}` and leave it out with `ottla link alter {} --exclude`",
+                copy.name, link.name
             );
             Some(stopped(cause, hint))
         })
     }
+}
+
+/// Returns the number of replicas that each topic has once its moves are done.
+pub(crate) fn replication_factors(
+    cluster: &mut Cluster,
+    metadata: &MetadataResponse,
+) -> BTreeMap<String, usize> {
+    let factors = Factors::read(cluster, &metadata.topics);
+    let all = metadata.topics.iter();
+    all.filter_map(|topic| Some((name_of(topic).to_owned(), factors.of_topic(topic)?)))
+        .collect()
 }
 
 /// Returns the failure of a copy whose cause is stored in [`Link::stopped`].

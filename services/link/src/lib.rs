@@ -2,13 +2,15 @@
 //! group offsets.
 //!
 //! [`run`] is the broker's side of links, and [`admin`] is the command line's. Both are clients of
-//! two clusters. The other modules contain only decisions, and use neither sockets nor clocks.
+//! two clusters, and both find [`differences`]. The other modules contain the decisions.
 
+mod access;
 pub mod admin;
 pub mod arrivals;
 mod check;
 pub mod compare;
 pub mod definition;
+pub mod differences;
 pub mod follow;
 pub mod gaps;
 pub mod layout;

@@ -37,6 +37,15 @@ pub(crate) enum Line {
     Writing,
 }
 
+/// A line of the report on a link's last comparison.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum CheckLine {
+    Difference(crate::differences::Difference),
+    /// The last line, with the number of the request.
+    Answers(i64),
+}
+
 /// The result of the last sync of topics, settings and groups.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Round {

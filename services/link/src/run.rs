@@ -5,6 +5,7 @@
 //!
 //! No progress is stored on disk: a copy resumes at the end of its log.
 
+mod checker;
 mod copier;
 mod losses;
 mod metadata_sync;
@@ -22,6 +23,7 @@ use ottla_client::cluster::offsets::At;
 use ottla_client::cluster::{ClientOptions, Cluster};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_platform::{Signal, now, wall_ms};
+use ottla_protocol::link::CHECK_SUFFIX;
 use ottla_protocol::types::{BrokerId, TopicId};
 use ottla_service::{
     Board, Context, CopyKind, Failure, FailureKind, Job, JobHandle, Lane, Next, Reporter,
@@ -30,7 +32,7 @@ use parking_lot::Mutex;
 
 use crate::definition::{Keys, Link, State};
 use crate::layout::{Layout, LocalTopic};
-use crate::report::{Health, Line, Progress};
+use crate::report::{CheckLine, Health, Line, Progress};
 use copier::Share;
 use planner::Remote;
 
@@ -104,16 +106,23 @@ impl Links {
             Some(job) => job.wake(),
             None => *losses = losses::start(&self.node),
         }
-        links.retain(|_, started| started.run.stored().is_some());
+        // A link whose connection has changed starts anew, while its old jobs may still write.
+        let mut writers = BTreeMap::new();
+        links.retain(|name, started| {
+            writers.insert(name.clone(), Arc::clone(&started.run.writers));
+            started.run.stored().is_some()
+        });
         for started in links.values() {
             started.monitor.wake();
+            started.checker.wake();
             started.run.for_each_job(JobHandle::wake);
         }
         for name in self.node.link_names() {
             if let Some(link) = self.node.link(&name) {
+                let writers = writers.remove(&name).unwrap_or_default();
                 links
                     .entry(name)
-                    .or_insert_with(|| Run::start(&self.node, link));
+                    .or_insert_with(|| Run::start(&self.node, link, writers));
             }
         }
     }
@@ -129,6 +138,15 @@ impl Links {
     }
 
     pub fn report(&self, name: &str) -> Vec<String> {
+        if let Some(name) = name.strip_suffix(CHECK_SUFFIX) {
+            let run = self.all().into_iter().find(|run| run.name == name);
+            let lines = run.map(|run| run.check_report.lock().clone());
+            return lines
+                .iter()
+                .flatten()
+                .flat_map(serde_json::to_string)
+                .collect();
+        }
         let mut lines = vec![Line::Ready];
         if let Some(run) = self.all().into_iter().find(|run| run.name == name) {
             lines.extend((run.writers.load(Ordering::SeqCst) > 0).then_some(Line::Writing));
@@ -184,6 +202,7 @@ impl Links {
 struct Started {
     run: Arc<Run>,
     monitor: JobHandle,
+    checker: JobHandle,
 }
 
 impl Drop for Started {
@@ -211,29 +230,34 @@ struct Run {
     name: String,
     created_ms: i64,
     is_stopped: AtomicBool,
-    writers: AtomicUsize,
+    /// The addresses and the client properties with which the jobs connect to the source.
+    connection: (String, Keys),
+    writers: Arc<AtomicUsize>,
     /// `None` once the link has ended.
     jobs: Mutex<Option<Jobs>>,
     /// The partitions of each copier.
     shares: Mutex<BTreeMap<Remote, Share>>,
     progress: Mutex<BTreeMap<At, Progress>>,
     sync_report: Mutex<Vec<Line>>,
+    check_report: Mutex<Vec<CheckLine>>,
     /// The last known addresses of the source's brokers.
     addresses: Mutex<BTreeSet<String>>,
 }
 
 impl Run {
-    fn start(node: &Arc<dyn Node>, link: Link) -> Started {
+    fn start(node: &Arc<dyn Node>, link: Link, writers: Arc<AtomicUsize>) -> Started {
         let run = Arc::new(Run {
             node: Arc::clone(node),
             name: link.name,
             created_ms: link.created_ms,
             is_stopped: AtomicBool::new(false),
-            writers: AtomicUsize::new(0),
+            connection: (link.from, link.client),
+            writers,
             jobs: Mutex::default(),
             shares: Mutex::default(),
             progress: Mutex::default(),
             sync_report: Mutex::default(),
+            check_report: Mutex::default(),
             addresses: Mutex::default(),
         });
         if !link.state.has_ended() {
@@ -246,7 +270,12 @@ impl Run {
             });
         }
         let monitor = monitor::start(&run);
-        Started { run, monitor }
+        let checker = checker::start(&run);
+        Started {
+            run,
+            monitor,
+            checker,
+        }
     }
 
     fn reporter(&self, duty: &'static str, name: &str) -> Reporter {
@@ -266,9 +295,9 @@ impl Run {
     }
 
     fn stored(&self) -> Option<Link> {
-        self.node
-            .link(&self.name)
-            .filter(|link| link.created_ms == self.created_ms)
+        let (from, client) = &self.connection;
+        let link = self.node.link(&self.name);
+        link.filter(|it| (it.created_ms, &it.from, &it.client) == (self.created_ms, from, client))
     }
 
     /// Returns the current definition of the link, or `None` if it has ended.

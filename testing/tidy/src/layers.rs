@@ -67,6 +67,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "ottla-net",
             "ottla-platform",
             "ottla-protocol",
+            "ottla-security",
             "ottla-service",
             "ottla-client",
         ],

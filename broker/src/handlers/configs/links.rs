@@ -3,6 +3,7 @@
 use ottla_config::alter::Operation;
 use ottla_controller::MetadataImage;
 use ottla_controller::command::{ConfigAlteration, ConfigChange, ConfigOp};
+use ottla_controller::version::Level;
 use ottla_protocol::link::{CLIENT_PREFIX, FROM, LOSSES, REPORT};
 use ottla_protocol::messages::describe_configs_response::DescribeConfigsResourceResult as Row;
 use ottla_protocol::messages::incremental_alter_configs_request::AlterableConfig;
@@ -63,12 +64,19 @@ pub(super) fn change(
     if name != LOSSES && links::keys(image, name).is_none() {
         return refused("no link with this name exists");
     }
+    // Changing the address or disabling TLS could disclose the stored password to a third party.
+    // From this level on, the controller removes the old client properties when the address is set.
+    let may_reconnect = name != LOSSES
+        && Level::of(image) >= Level::MOVES
+        && changes.iter().any(|change| {
+            let is_set = Operation::from_code(change.config_operation) == Some(Operation::Set);
+            is_set && &*change.name == FROM
+        });
     let ops = changes.iter().map(|change| {
-        // Changing the address or disabling TLS could disclose the stored password to a third
-        // party.
-        if &*change.name == FROM || change.name.starts_with(CLIENT_PREFIX) {
+        if !may_reconnect && (&*change.name == FROM || change.name.starts_with(CLIENT_PREFIX)) {
             return refused(
-                "the connection settings of a link cannot be changed; create the link again",
+                "the connection settings of a link can only be replaced as a whole, from feature \
+                 level 3 on; use `ottla link alter`",
             );
         }
         let op = match (Operation::from_code(change.config_operation), &change.value) {

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::link::{self as links, CHECK_SUFFIX};
 use ottla_protocol::messages as api;
 use ottla_protocol::private_tags::AS_OWNER_TAG;
 use ottla_protocol::private_tags::KEYS_TAG;
@@ -50,11 +52,34 @@ fn lacking(
         }
         Some(ResourceType::Topic) => (topic, name),
         Some(ResourceType::Group) => (group, name),
-        None if resource_type == ottla_protocol::link::RESOURCE_TYPE => (link, CLUSTER),
+        None if resource_type == links::RESOURCE_TYPE && name.ends_with(CHECK_SUFFIX) => {
+            (Right(Operation::Alter, acl::ResourceType::Cluster), CLUSTER)
+        }
+        None if resource_type == links::RESOURCE_TYPE => (link, CLUSTER),
         None if resource_type == ottla_protocol::owner::RESOURCE_TYPE => (link, CLUSTER),
         _ => (cluster, CLUSTER),
     };
     (!requester.may_do(right, name, action)).then_some(right)
+}
+
+/// Returns why the principal may not set this key of a link. A link copies ACLs and quotas with the
+/// brokers' rights.
+fn link_key_refusal(requester: &Requester, key: &str) -> Option<api::StrBytes> {
+    let alter = |operation| Right(operation, acl::ResourceType::Cluster);
+    let super_users = &requester.broker.config.rights.policy.super_users;
+    let (right, message) = match key {
+        links::ACLS if !super_users.contains(&requester.who.principal) => {
+            let message = "not authorized: only a super user may make a link copy ACLs";
+            (alter(Operation::Alter), message.into())
+        }
+        links::QUOTAS if !requester.has(alter(Operation::AlterConfigs), CLUSTER) => {
+            let right = alter(Operation::AlterConfigs);
+            (right, right.message())
+        }
+        _ => return None,
+    };
+    requester.record_action(right, CLUSTER, false, || format!("make a link copy {key}"));
+    Some(message)
 }
 
 /// Removes the unauthorized resources from a config request and returns their error results. It is
@@ -71,12 +96,19 @@ macro_rules! take_refused_configs {
             }))?].contains(&true);
             let keys = std::iter::empty()$(.chain(one.$configs.iter().map(|set| &*set.name)))?;
             let action = || actions::config(&$verb, one.resource_type, name, keys);
-            let right = lacking($requester, $rights, one.resource_type, name, joins, action)?;
+            let mut link_keys = std::iter::empty::<&str>()$(.chain(
+                one.$configs.iter().filter(|set| set.value.is_some()).map(|set| &*set.name)
+            ))?.filter(|_| one.resource_type == links::RESOURCE_TYPE);
+            let (code, message) = match link_keys.find_map(|it| link_key_refusal($requester, it)) {
+                Some(message) => (ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0, message),
+                None => lacking($requester, $rights, one.resource_type, name, joins, action)
+                    .map(|right| (right.code(), right.message()))?,
+            };
             let result = <$result>::default()
                 .with_resource_type(one.resource_type)
                 .with_resource_name(one.resource_name.clone())
-                .with_error_code(right.code());
-            Some(result.with_error_message(Some(right.message())))
+                .with_error_code(code);
+            Some(result.with_error_message(Some(message)))
         })
     };
 }

@@ -112,7 +112,7 @@ fn meant(scope: &Scope, one: &TopicPartition) -> bool {
 }
 
 /// Opens an existing directory without locking it.
-pub(super) fn open(path: &Path) -> Outcome<Arc<RealDisk>> {
+pub(crate) fn open(path: &Path) -> Outcome<Arc<RealDisk>> {
     if !path.is_dir() {
         let what = format!("there is no directory {}", path.display());
         return Err(Fault::new("E1501", Exit::NotFound, what));

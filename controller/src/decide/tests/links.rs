@@ -138,3 +138,29 @@ fn a_truncation_replaces_one_at_a_lower_offset_only_if_all_replicas_are_in_the_i
     set_isr(&mut cluster, 3);
     assert_eq!(truncate(&mut cluster, "7"), (true, 7));
 }
+
+#[test]
+fn a_new_address_gets_none_of_the_stored_credentials() {
+    let mut cluster = Cluster::with_brokers(1);
+    let link = ConfigResource::Group(format!("{STORED_PREFIX}l").into());
+    let mut keys_after = |pairs: &str| {
+        change(&mut cluster, link.clone(), pairs);
+        let keys = cluster.image.configs.of(&link).keys();
+        Vec::from_iter(keys.map(|key| &**key)).join(" ")
+    };
+    keys_after("from=a client.user=u client.password=p");
+    assert_eq!(
+        keys_after("round=1"),
+        "client.password client.user from round"
+    );
+    assert_eq!(keys_after("from=b client.user=u"), "client.user from round");
+}
+
+#[test]
+fn a_link_has_room_for_the_keys_of_thousands_of_topics() {
+    let mut cluster = Cluster::with_brokers(1);
+    let link = ConfigResource::Group(format!("{STORED_PREFIX}l").into());
+    let keys = Vec::from_iter((0..5_000).map(|topic| format!("began.{topic}=0")));
+    change(&mut cluster, link.clone(), &keys.join(" "));
+    assert_eq!(cluster.image.configs.of(&link).len(), keys.len());
+}

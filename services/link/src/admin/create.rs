@@ -9,7 +9,8 @@ use ottla_protocol::schema_id::SCHEMAS_TOPIC;
 
 use super::failback::{ClusterPair, Existing};
 use super::status::{Status, fresh_round, status};
-use super::stored;
+use super::{require_moves, stored, supports_moves};
+use crate::access;
 use crate::definition::{Keys, Link, link_of, mark, unproven_mark};
 use crate::layout::Layout;
 
@@ -39,6 +40,11 @@ pub fn create(
              that user lacks {right}"
         ));
     }
+    if link.copies_acls || link.copies_quotas || !link.exclude.is_empty() {
+        require_moves(here, "a link with --acls, --quotas or --exclude")?;
+    }
+    require_access(here, Some(&mut *source), &link)?;
+    link.is_whole = supports_moves(here)?;
     link.created_ms = ottla_platform::wall_ms();
     link.source_cluster_id.clone_from(&theirs.cluster_id);
     stored::replace(here, name, &link.first_keys(), true)?;
@@ -75,6 +81,46 @@ pub fn create(
         await_copy(here, name, topic)?;
     }
     status(here, name)
+}
+
+/// Fails if the link is asked for ACLs or quotas that it could not copy.
+pub(super) fn require_access(
+    here: &mut Cluster,
+    source: Option<&mut Cluster>,
+    link: &Link,
+) -> Outcome {
+    if link.copies_acls && access::read_acls(here)?.is_none() {
+        let hint = "set authorizer.class.name and super.users on the nodes of this cluster";
+        return Err(Error::invalid_input("--acls needs an authorizer in this cluster").hint(hint));
+    }
+    let Some(source) = source else {
+        return Ok(());
+    };
+    let needing = |flag: &str, right: &str, error: Error| match error.kind {
+        ErrorKind::AccessDenied => error.why(format!(
+            "for {flag}, the link's user needs {right} on the source cluster"
+        )),
+        _ => error,
+    };
+    if link.copies_acls {
+        access::read_acls(source).map_err(|error| needing("--acls", "DESCRIBE", error))?;
+    }
+    if link.copies_quotas {
+        let quotas = ottla_client::quotas::all(source);
+        quotas.map_err(|error| needing("--quotas", "DESCRIBE_CONFIGS", error))?;
+    }
+    Ok(())
+}
+
+/// Fails unless a broker reaches the source of a stored link.
+pub(super) fn require_reached(here: &mut Cluster, link: &Link) -> Outcome {
+    let round = fresh_round(here, &link.name)?;
+    let Some(cause) = round.last_error.filter(|_| !round.has_reached_source) else {
+        return Ok(());
+    };
+    let from = &link.from;
+    let what = format!("the brokers cannot reach {from}, although this command can");
+    Err(Error::new(Reason::LinkSourceUnreachable, ErrorKind::Unavailable, what).why(cause))
 }
 
 /// Waits until the link has created a topic again that this command has deleted.
@@ -117,7 +163,7 @@ fn refuse_diverged(
     for topic in existing.iter().filter(|it| !it.objections.is_empty()) {
         objections.extend(clusters.forecast(topic)?);
     }
-    let hint = "exclude the topic from --topics, or add --set-aside to move the records that are \
+    let hint = "leave the topic out with --exclude, or add --set-aside to move the records that are \
         only here to another topic; a truncated topic keeps those that cannot be compared";
     let what = "topics in this cluster have the same names as the source's, but different records";
     let error = Error::new(Reason::LinkTopicDiverged, ErrorKind::Conflict, what);
@@ -194,13 +240,14 @@ fn examine(clusters: &mut ClusterPair<'_>, link: &Link, set_aside: bool) -> Outc
     Ok(existing)
 }
 
-/// Detaches the copies of an earlier link of this name that the new pattern does not match, by
-/// marking them with a name that no link can have.
-fn detach_unmatched(here: &mut Cluster, link: &Link) -> Outcome {
+/// Detaches the copies that the link's patterns no longer match, by marking them with a name that
+/// no link can have.
+pub(super) fn detach_unmatched(here: &mut Cluster, link: &Link) -> Outcome {
     let name = &link.name;
     let matches = link.matcher()?;
     let copies = stored::copies(here, name)?.into_keys();
-    for (topic, mark) in stored::marks(here, &Vec::from_iter(copies.filter(|it| !matches(it))))? {
+    let unmatched = copies.filter(|it| !matches(it) && !link.promoted.contains_key(it));
+    for (topic, mark) in stored::marks(here, &Vec::from_iter(unmatched))? {
         let mark = mark.replacen(&format!(":{name}:"), &format!(":{name}+old:"), 1);
         stored::set_mark(here, &topic, mark)?;
         here.log_notice(&format!(
@@ -218,16 +265,7 @@ fn begin(
     existing: &[Existing],
     set_aside: bool,
 ) -> Outcome<Vec<String>> {
-    let round = fresh_round(clusters.here, &link.name)?;
-    if let Some(cause) = round.last_error.filter(|_| !round.has_reached_source) {
-        let what = format!(
-            "the brokers cannot reach {}, although this command can",
-            link.from
-        );
-        return Err(
-            Error::new(Reason::LinkSourceUnreachable, ErrorKind::Unavailable, what).why(cause),
-        );
-    }
+    require_reached(clusters.here, link)?;
     let mut deleted = Vec::new();
     for topic in existing {
         let mut again = None;

@@ -541,7 +541,7 @@ fn ask<T>(
     }
 }
 
-fn fetch(cluster: &mut Cluster, at: &At, from: i64) -> Outcome<BatchRange> {
+pub(crate) fn fetch(cluster: &mut Cluster, at: &At, from: i64) -> Outcome<BatchRange> {
     let from = [(at.clone(), from)].into();
     ask(cluster, at, |cluster, leaders| {
         cluster.fetch_ranges(leaders, &from, Limits::default())
@@ -596,7 +596,7 @@ fn uncommitted((topic, index): &At) -> Error {
 
 /// Fetches at an offset below the log end. An empty response is an error, so that it is not
 /// mistaken for the end of the log.
-fn fetch_some(cluster: &mut Cluster, at: &At, from: i64) -> Outcome<BatchRange> {
+pub(crate) fn fetch_some(cluster: &mut Cluster, at: &At, from: i64) -> Outcome<BatchRange> {
     let mut backoff = Backoff::within(cluster.timeout());
     let mut range = fetch(cluster, at, from)?;
     while range.is_withheld() && backoff.wait() {

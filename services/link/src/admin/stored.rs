@@ -15,14 +15,14 @@ use crate::gaps::Gap;
 use crate::report::Line;
 
 /// What to do about a topic of this cluster that has the name of a source topic.
-pub(crate) const NAME_TAKEN_HINT: &str = "delete the link, and create it again with --set-aside, \
-    which keeps the records of the topic in this cluster, or with --topics that do not match it; \
-    deleting that topic instead also deletes its own records";
+pub(crate) const NAME_TAKEN_HINT: &str = "leave the topic out with `ottla link alter NAME \
+    --exclude`, or delete the link and create it again with --set-aside, which keeps the records \
+    of the topic in this cluster; deleting that topic instead also deletes its own records";
 
 const RESOURCE_TOPIC: i8 = 2;
 const SET: i8 = 0;
 const DELETE: i8 = 1;
-const TOPICS_PER_REQUEST: usize = 200;
+pub(super) const TOPICS_PER_REQUEST: usize = 200;
 
 fn resource(kind: i8, name: &str, key: Option<&str>) -> DescribeConfigsResource {
     DescribeConfigsResource::default()
@@ -38,6 +38,18 @@ pub(super) fn read(
     broker: Option<i32>,
     name: &str,
 ) -> Outcome<(Keys, Vec<Line>)> {
+    let (keys, lines) = read_lines(here, broker, name)?;
+    // Ignore lines that do not parse: a later version may add more kinds.
+    let lines = lines.iter().flat_map(|line| serde_json::from_str(line));
+    Ok((keys, lines.collect()))
+}
+
+/// Like [`read`], but does not parse the report.
+pub(super) fn read_lines(
+    here: &mut Cluster,
+    broker: Option<i32>,
+    name: &str,
+) -> Outcome<(Keys, Vec<String>)> {
     let resources = vec![resource(RESOURCE_TYPE, name, None)];
     let request = |_| api::DescribeConfigsRequest::default().with_resources(resources);
     let response = match broker {
@@ -58,10 +70,7 @@ pub(super) fn read(
         accepted("asking for links", result.error_code, result.error_message)?;
         for row in result.configs {
             match (row.name.as_str(), row.value.as_deref().unwrap_or("")) {
-                // Ignore lines that do not parse: a later version may add more kinds.
-                (REPORT, line) if !name.is_empty() => {
-                    lines.extend(serde_json::from_str::<Line>(line))
-                }
+                (REPORT, line) if !name.is_empty() => lines.push(line.to_owned()),
                 (key, value) => drop(keys.insert(key.to_owned(), value.to_owned())),
             }
         }
@@ -73,7 +82,8 @@ pub fn names(here: &mut Cluster) -> Outcome<Vec<String>> {
     Ok(read(here, None, "")?.0.into_keys().collect())
 }
 
-pub(super) fn existing(here: &mut Cluster, name: &str) -> Outcome<Link> {
+/// Returns a link without its client properties.
+pub fn existing(here: &mut Cluster, name: &str) -> Outcome<Link> {
     let (keys, _) = read(here, None, name)?;
     if keys.is_empty() || name.is_empty() {
         let what = format!("link \"{name}\" does not exist");
@@ -107,6 +117,24 @@ pub(crate) fn change(
     name: &str,
     changes: impl IntoIterator<Item = (String, Option<String>)>,
 ) -> Outcome {
+    alter(here, name, changes, false)
+}
+
+/// Checks whether [`change`] would be accepted.
+pub(crate) fn validate(
+    here: &mut Cluster,
+    name: &str,
+    changes: impl IntoIterator<Item = (String, Option<String>)>,
+) -> Outcome {
+    alter(here, name, changes, true)
+}
+
+fn alter(
+    here: &mut Cluster,
+    name: &str,
+    changes: impl IntoIterator<Item = (String, Option<String>)>,
+    validate_only: bool,
+) -> Outcome {
     use api::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
     let configs = changes.into_iter().map(|(key, value)| {
         AlterableConfig::default()
@@ -118,7 +146,9 @@ pub(crate) fn change(
         .with_resource_type(RESOURCE_TYPE)
         .with_resource_name(str_bytes(name))
         .with_configs(configs.collect());
-    let request = api::IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+    let request = api::IncrementalAlterConfigsRequest::default()
+        .with_resources(vec![resource])
+        .with_validate_only(validate_only);
     let doing = format!("link \"{name}\"");
     let mut results = here.any(|_| request)?.responses.into_iter();
     results.try_for_each(|one| accepted(&doing, one.error_code, one.error_message))

@@ -1,10 +1,12 @@
 //! The metadata sync, which one broker runs for the whole link. It creates new topics and
-//! partitions, and copies settings and groups.
+//! partitions, and copies settings, groups, ACLs and quotas.
 //!
 //! Each round compares both clusters from scratch, so another broker can take over at any time. A
 //! failure for one topic or group does not block the others.
 
+mod access;
 mod groups;
+mod replicas;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,12 +14,12 @@ use std::time::{Duration, Instant};
 
 use ottla_client::cluster::offsets::{EARLIEST, Leaders};
 use ottla_client::cluster::{Cluster, accepted};
-use ottla_client::configuration::{self, Resource, SOURCE_TOPIC};
+use ottla_client::configuration::{self, Resource};
 use ottla_client::error::{Outcome, Reason};
 use ottla_client::mirror::MIRROR_OF;
 use ottla_client::topics;
 use ottla_platform::{elapsed, now};
-use ottla_protocol::link::{BY_LINK, FOLLOWED_PREFIX, KEPT_PREFIX, OWN_KEYS};
+use ottla_protocol::link::{BY_LINK, FOLLOWED_PREFIX, KEPT_PREFIX, OWN_KEYS, is_kept};
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::messages::describe_configs_response::DescribeConfigsResult;
 use ottla_protocol::types::{BrokerId, TopicId};
@@ -26,9 +28,10 @@ use ottla_service::{Context, Failure, FailureKind, Job, JobHandle, Next, pick_ow
 use super::Run;
 use crate::admin::stored;
 use crate::definition::{
-    BEGAN_PREFIX, CHECKED_PREFIX, FIRST_FETCH_PREFIX, Keys, Link, State, TRUNCATED_PREFIX, mark,
+    BEGAN_PREFIX, CHECKED_PREFIX, FENCE_MESSAGE_BYTES, FIRST_FETCH_PREFIX, Keys, Link, State,
+    TRUNCATED_PREFIX, mark,
 };
-use crate::layout::{Layout, LocalTopic, Topic};
+use crate::layout::{Layout, LocalTopic, Topic, replication_factors};
 use crate::report::{Line, Round, failed};
 use crate::{follow, gaps};
 use groups::CommittedByLink;
@@ -55,6 +58,8 @@ struct MetadataSync<'a> {
     first_failure: Option<Failure>,
     /// The pending updates to the link's metadata keys from this round.
     records: Vec<(String, Option<String>)>,
+    /// The replication factor of this round's new copies, by that of their source.
+    factors: BTreeMap<usize, i16>,
 }
 
 struct SyncJob {
@@ -148,9 +153,18 @@ impl SyncJob {
             taken: Vec::new(),
             first_failure: None,
             records: Vec::new(),
+            factors: BTreeMap::new(),
         };
         round.has_reached_source = true;
         let began = now();
+        if link.copies_acls {
+            let outcome = sync.follow_acls();
+            sync.record_failure(outcome);
+        }
+        if link.copies_quotas {
+            let outcome = sync.follow_quotas();
+            sync.record_failure(outcome);
+        }
         let outcome = sync.round(&layout, &mut self.put);
         sync.record_failure(outcome);
         self.pause = elapsed(began).clamp(PAUSE_MIN, PAUSE_MAX);
@@ -224,7 +238,18 @@ impl MetadataSync<'_> {
         let described = stored::describe_topics(&mut self.source, &names, None)?;
         // Check the topic ids again: the short retention of a topic that was just recreated must
         // not be applied to the copy of the old topic.
-        let after = Layout::from(self.source.metadata(Some(&names), false)?);
+        let after = self.source.metadata(Some(&names), false)?;
+        // A copy has its own number of replicas, and a new one gets that of its source.
+        let mut replicas = BTreeMap::new();
+        if link.is_whole {
+            if names.iter().any(|name| !copies.contains_key(name)) {
+                replicas = replication_factors(&mut self.source, &after);
+            }
+            let ours = Vec::from_iter(copies.keys().cloned());
+            let ours = self.here.metadata(Some(&ours), false)?;
+            replicas.extend(replication_factors(&mut self.here, &ours));
+        }
+        let after = Layout::from(after);
         self.record_starts(&after, &copies);
         let mut new = Vec::new();
         for settings in described {
@@ -232,20 +257,25 @@ impl MetadataSync<'_> {
             if let Some((before, topic)) = layout.topics.get(name).zip(after.topics.get(name))
                 && before.id == topic.id
             {
-                let outcome = self.follow_topic(topic, &settings, copies.get(name));
+                let outcome = self.follow_topic(
+                    topic,
+                    &settings,
+                    copies.get(name),
+                    replicas.get(name).copied(),
+                );
                 new.extend(self.record_failure(outcome).flatten());
             }
         }
         let is_gone =
             |name: &&String| !copies.contains_key(*name) && !layout.topics.contains_key(*name);
-        for (prefix, keys) in [
-            (FOLLOWED_PREFIX, &link.followed),
-            (BEGAN_PREFIX, &link.began),
-        ] {
-            let gone = keys.keys().filter(is_gone);
-            self.records
-                .extend(gone.map(|name| (format!("{prefix}{name}"), None)));
-        }
+        // This key also reserves a name, which is wrong for a topic that the link does not copy.
+        let is_left = |name: &&String| !copies.contains_key(*name) && !matches(name);
+        let unfollowed = link.followed.keys().filter(|it| is_gone(it) || is_left(it));
+        let unfollowed = unfollowed.map(|name| format!("{FOLLOWED_PREFIX}{name}"));
+        let gone = link.began.keys().filter(is_gone);
+        let gone = gone.map(|name| format!("{BEGAN_PREFIX}{name}"));
+        self.records
+            .extend(unfollowed.chain(gone).map(|key| (key, None)));
         let is_purged = |key: &&String| {
             let id = key.split('.').next().and_then(TopicId::parse);
             id.is_some_and(|id| self.run.node.is_purged(id))
@@ -295,7 +325,11 @@ impl MetadataSync<'_> {
         }
     }
 
-    fn wanted(&mut self, described: &DescribeConfigsResult) -> Outcome<Keys> {
+    fn wanted(
+        &mut self,
+        described: &DescribeConfigsResult,
+        copy: Option<&LocalTopic>,
+    ) -> Outcome<Keys> {
         let name = described.resource_name.as_str();
         let doing = format!("reading the settings of topic \"{name}\" at the source");
         accepted(
@@ -309,38 +343,50 @@ impl MetadataSync<'_> {
             .any(|one| one.name.as_str() == follow::TIERED && one.value.as_deref() == Some("true"));
         // Without a list of own keys, these settings could not be told from a user's.
         let follows_tier = is_tiered && node.has_tier() && node.lists_own_keys();
-        let mut wanted = Keys::new();
+        let mut wanted = follow::source_settings(&described.configs, self.link.is_whole);
         for one in &described.configs {
-            let is_followed = follow::is_followed(&one.name, one.config_source == SOURCE_TOPIC)
-                || follows_tier && follow::TIERING.contains(&one.name.as_str());
-            match (
-                one.name.as_str(),
-                one.value.as_deref().filter(|_| is_followed),
-            ) {
-                (_, None) => {}
-                (key, Some(value)) if self.run.node.accepts_config(key, value) => {
-                    wanted.insert(key.to_owned(), value.to_owned());
-                }
-                (key, Some(value)) => self.notes.push(format!(
-                    "{key:.100}={value:.100} of topic \"{name}\" is left out: it cannot be set here"
-                )),
-            }
+            let key = one.name.as_str();
+            let value = match one.value.as_deref() {
+                Some(value) if follows_tier && follow::TIERING.contains(&key) => Some(value),
+                // The copy keeps the limit that the source had before its fence.
+                Some(FENCE_MESSAGE_BYTES) if key == follow::MESSAGE_BYTES => copy
+                    .and_then(|copy| copy.settings.get(key))
+                    .map(String::as_str),
+                _ => None,
+            };
+            wanted.extend(value.map(|value| (key.to_owned(), value.to_owned())));
         }
+        wanted.retain(|key, value| {
+            let is_accepted = node.accepts_config(key, value);
+            if !is_accepted {
+                self.notes.push(format!(
+                    "{key:.100}={value:.100} of topic \"{name}\" is left out: it cannot be set here"
+                ));
+            }
+            is_accepted
+        });
         Ok(wanted)
     }
 
     /// Syncs the partitions and settings of one topic. Returns the topic to create if there is no
-    /// copy yet.
+    /// copy yet. A whole link passes the `replicas` of the copy, or else those of the source.
     fn follow_topic(
         &mut self,
         topic: &Topic,
         settings: &DescribeConfigsResult,
         copy: Option<&LocalTopic>,
+        mut replicas: Option<usize>,
     ) -> Outcome<Option<CreatableTopic>> {
-        let wanted = self.wanted(settings)?;
+        let mut wanted = self.wanted(settings, copy)?;
+        let name = settings.resource_name.as_str();
+        let mut factor = -1;
+        if let Some(theirs) = replicas.filter(|_| copy.is_none()) {
+            factor = self.factor_for(name, theirs)?;
+            replicas = usize::try_from(factor).ok();
+        }
+        follow::fit_min_isr(&mut wanted, replicas.unwrap_or(0));
         let run = self.run;
         let here = &mut self.here;
-        let name = settings.resource_name.as_str();
         let record = follow::record(&wanted);
         let last = self.link.followed.get(name);
         let news = (last != Some(&record))
@@ -357,7 +403,7 @@ impl MetadataSync<'_> {
                 first.insert(OWN_KEYS.to_owned(), own);
             }
             first.insert(MIRROR_OF.to_owned(), mark(&self.link.name, topic.id));
-            let new = topics::new_topic(name, topic.count(), -1, &Vec::from_iter(first));
+            let new = topics::new_topic(name, topic.count(), factor, &Vec::from_iter(first));
             return Ok(Some(new));
         };
         if self.link.kept.contains_key(name) {
@@ -370,6 +416,11 @@ impl MetadataSync<'_> {
         let shorter = follow::shorter_retention(name, &copy.settings, &wanted, &own);
         self.notes.extend(shorter);
         let mut changed = follow::changes(&copy.settings, &wanted, &own);
+        let is_followed = replicas.is_some() && !is_kept(&own, follow::MIN_ISR);
+        let has_min_isr = |settings: &Keys| settings.contains_key(follow::MIN_ISR);
+        if is_followed && has_min_isr(&copy.settings) && !has_min_isr(&wanted) {
+            changed.insert(follow::MIN_ISR.to_owned(), None);
+        }
         if run.node.lists_own_keys() && !copy.settings.contains_key(OWN_KEYS) {
             changed.insert(OWN_KEYS.to_owned(), Some(own));
         }

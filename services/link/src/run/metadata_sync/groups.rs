@@ -1,5 +1,5 @@
 //! Copies the groups that read a link's topics: committed offsets, the start offsets of share
-//! groups, and the keys of share groups and streams groups.
+//! groups, and the keys of groups.
 //!
 //! A position is capped at the end of the copy. A group that has members here is never changed.
 
@@ -91,8 +91,8 @@ impl MetadataSync<'_> {
         if wanted.is_empty() {
             return Ok(());
         }
-        if configs::depends_on_keys(listed) {
-            let outcome = self.follow_keys(group, &mut here.active);
+        if configs::depends_on_keys(listed) || self.link.is_whole && follow::has_keys(listed) {
+            let outcome = self.follow_keys(listed, &mut here.active);
             self.record_failure(outcome);
         }
         wanted.retain(|_, (offset, _)| *offset >= 0);
@@ -102,8 +102,18 @@ impl MetadataSync<'_> {
         self.follow_positions(group, kind, wanted, put)
     }
 
-    fn follow_keys(&mut self, group: &str, active: &mut Option<BTreeSet<String>>) -> Outcome {
+    fn follow_keys(
+        &mut self,
+        listed: &ListedGroup,
+        active: &mut Option<BTreeSet<String>>,
+    ) -> Outcome {
+        let group = &listed.group;
         let theirs = match configs::read(&mut self.source, group) {
+            // Few consumer groups have keys, and Kafka 3 cannot describe them. The comparison
+            // lists the groups whose keys it cannot read.
+            Err(error) if !error.is_retriable() && !configs::depends_on_keys(listed) => {
+                return Ok(());
+            }
             Err(error) if error.kind == ErrorKind::AccessDenied => {
                 self.notes.push(format!(
                     "the settings of group \"{group:.200}\" are left out: the link's user lacks \
