@@ -7,6 +7,7 @@
 
 mod archived_state;
 mod backup;
+mod beside_kafka;
 mod clouds;
 mod cluster;
 mod columns;

@@ -161,6 +161,12 @@ impl Cluster {
         self.seed().is_ok_and(|seed| seed.serves(api_key))
     }
 
+    /// Whether the bootstrap broker supports the feature `ottla.version`.
+    pub fn has_ottla_version(&mut self) -> Outcome<bool> {
+        let supported = self.any(Connection::versions_request)?.supported_features;
+        Ok(supported.iter().any(|it| it.name.as_str() == OTTLA_VERSION))
+    }
+
     /// Returns the finalized level of `ottla.version`, as the bootstrap broker knows it.
     pub fn feature_level(&mut self) -> Outcome<i16> {
         let response = self.any(Connection::versions_request)?;

@@ -153,7 +153,7 @@ impl Error {
     }
 
     /// Builds the error for an operation on a partition that has no leader.
-    pub(crate) fn leader_not_available(doing: &str) -> Self {
+    pub fn leader_not_available(doing: &str) -> Self {
         Self::broker(doing, ErrorCode::LEADER_NOT_AVAILABLE.0, None)
     }
 }

@@ -2,6 +2,7 @@
 //! for each partition). [`ottla_state`] rebuilds the states; this module has the arguments, the
 //! output formats, and the commands that write a state to a topic.
 
+mod at_source;
 mod blame;
 mod cluster;
 mod columns;

@@ -75,6 +75,8 @@ reasons! {
     KeyWrittenSincePlan = "E1760",
     PlanChanged = "E1761",
     WriterUnknown = "E1763",
+    TopicIsCopy = "E1764",
+    SourceDiffers = "E1765",
     KeyTooLarge = "E1770",
     WrongKeyForm = "E1783",
     // Mirrors.
@@ -123,6 +125,7 @@ reasons! {
     RestoreTopicExists = "E2067",
     RestoreGroupActive = "E2068",
     RestoreRecordsMissing = "E2069",
+    RestoreTopicChanged = "E2075",
     AttachRefused = "E2212",
     AmbiguousBranch = "E2204",
     UnknownBranch = "E2205",

@@ -9,6 +9,7 @@ pub mod branch;
 pub mod choice;
 mod clients;
 mod copy;
+mod kafka;
 pub mod plan;
 mod schemas;
 pub mod source;
@@ -78,7 +79,7 @@ pub fn prepare(
     now_ms: i64,
 ) -> Outcome<Plan> {
     let (tiers, newest) = Tiers::find(catalog, request, now_ms)?;
-    let target = Target::of(cluster, request.is_whole())?;
+    let mut target = Target::of(cluster, request.is_whole())?;
     let choice =
         choice::choose(catalog, &newest.topics, &target, request).map_err(|mut error| {
             let lacks = newest.lacks.iter();
@@ -87,6 +88,9 @@ pub fn prepare(
             error.why = (!lines.is_empty()).then(|| lines.join("\n"));
             error
         })?;
+    if target.is_kafka {
+        kafka::admit_empty_topics(cluster, &mut target, &choice, request)?;
+    }
     let mut plan = if request.attach {
         let mut lost = LostTiers::find(catalog, cluster, &choice)?;
         let mut source = tiers.read(&catalog.above(lost.floors()), choice, request)?;
@@ -109,6 +113,10 @@ pub fn prepare(
         plan.notes.extend(schemas::warning(catalog, &plan.topics)?);
     }
     clients::fit(cluster, &mut plan, &newest.topics, &target, request)?;
+    if target.is_kafka {
+        kafka::fit(cluster, &target, &mut plan)?;
+        return Ok(plan);
+    }
     tiering::fit(cluster, &mut plan)?;
     plan.obstacles
         .extend(steps::create(cluster, &plan.topics, true)?);

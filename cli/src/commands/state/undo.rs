@@ -7,6 +7,7 @@ use ottla_admin::corrections::undo::{
 use ottla_client::cut;
 use ottla_client::record::brief::brief;
 
+use super::at_source::SourceArgs;
 use super::printer::Printer;
 use super::revert::{commit, without_partial};
 use super::select::{FieldArgs, parse_conditions};
@@ -91,6 +92,8 @@ pub(crate) struct UndoArgs {
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
+    source: SourceArgs,
+    #[command(flatten)]
     values: FieldArgs,
     #[command(flatten)]
     write: WriteArgs,
@@ -124,7 +127,7 @@ impl UndoArgs {
                 Some(Conflicts::Earlier) => Side::Earlier,
                 Some(Conflicts::Later) | None => Side::Later,
             },
-            mode: Mode::of(self.live, self.partial),
+            mode: Mode::of(self.live || self.source.at_source, self.partial),
             plan: self.plan.clone(),
         }
     }
@@ -144,8 +147,13 @@ pub(super) fn run(args: &UndoArgs, client: &ClientArgs) -> Outcome {
     let mut cluster = client.connect()?;
     let mut codec = args.values.decoder(&session, client);
     let mut appender = None;
-    if args.yes {
-        appender = Some(undo.begin(client.connect()?, args.write.compression.into())?);
+    let writes = args.yes.then(|| args.write.compression.into());
+    let at_source = args.source.connect(&mut cluster, &topics, writes, client)?;
+    if let Some(compression) = writes {
+        appender = Some(match at_source {
+            Some(source) => Appender::AtSource(source.into()),
+            None => undo.begin(client.connect()?, compression)?,
+        });
         session.catch_interrupt()?;
     }
     let first_column = usize::from(topics.len() == 1);
@@ -173,7 +181,7 @@ pub(super) fn run(args: &UndoArgs, client: &ClientArgs) -> Outcome {
 
 /// Ends an undo that has failed, and says what it has left in the log.
 fn abandon(mut fault: Fault, appender: Option<Appender>, printer: Printer) -> Fault {
-    let is_live = matches!(appender, Some(Appender::Live(_)));
+    let is_live = matches!(appender, Some(Appender::Live(_) | Appender::AtSource(_)));
     if let Some(left_behind) = appender.and_then(Appender::abandon) {
         // The lines of a live undo are done, unlike those of an aborted transaction.
         if is_live {
@@ -252,12 +260,28 @@ fn print_summary(args: &UndoArgs, undo: &Undo, report: &Report) {
 /// Fails if faulty values may remain that the user has not accepted.
 fn check_complete(args: &UndoArgs, report: &Report) -> Outcome {
     for key in &report.concurrent {
-        match args.live {
+        match args.live || args.source.at_source {
             true => notice!("written again with a faulty value: {}", brief(key)),
             false => notice!("written during the commit: {}", brief(key)),
         }
     }
-    let (why, hint) = if report.remaining > 0 {
+    for key in &report.races {
+        notice!(
+            "written at the source during its correction: {}",
+            brief(key)
+        );
+    }
+    let (why, hint) = if !report.races.is_empty() {
+        (
+            "corrections may have replaced the writes of other producers".to_owned(),
+            "check the keys of a race with `ottla state history`, and write them at the source",
+        )
+    } else if report.remaining > 0 && args.source.at_source {
+        (
+            format!("it has left {}", counted(report.remaining, "key")),
+            "run it again when the copy has caught up, and write scattered keys at the source",
+        )
+    } else if report.remaining > 0 {
         (
             format!("it has left {}", counted(report.remaining, "key")),
             "run it again for busy keys and open transactions, and without --live for scattered keys",

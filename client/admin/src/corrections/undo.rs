@@ -1,6 +1,7 @@
 //! Undoes the chosen writes of a period field by field, and keeps all other changes.
 //! `docs/contributing/adr/0042-an-undo-is-a-merge-and-a-conditional-append.md` has the design.
 
+mod at_source;
 mod atomic;
 mod change_event;
 mod choice;
@@ -32,6 +33,7 @@ use ottla_client::value_codec::ValueCodec;
 use ottla_protocol::batch::Compression;
 use ottla_state::Brokers;
 
+pub use at_source::AtSource;
 pub use choice::{Choice, FieldPath, Header};
 pub use live::Live;
 pub use merge::Side;
@@ -87,6 +89,8 @@ impl Mode {
 pub enum Appender {
     Transaction(Box<Transaction>),
     Live(Box<Live>),
+    /// It needs [`Mode::Live`].
+    AtSource(Box<AtSource>),
 }
 
 impl Appender {
@@ -94,7 +98,7 @@ impl Appender {
     pub fn into_transaction(self) -> Option<Transaction> {
         match self {
             Appender::Transaction(transaction) => Some(*transaction),
-            Appender::Live(_) => None,
+            Appender::Live(_) | Appender::AtSource(_) => None,
         }
     }
 
@@ -103,6 +107,7 @@ impl Appender {
         match self {
             Appender::Transaction(mut transaction) => transaction.abort(),
             Appender::Live(live) => live.left_behind(),
+            Appender::AtSource(source) => source.left_behind(),
         }
     }
 }
@@ -154,7 +159,10 @@ impl Undo {
         let mut ready = self.check_plan(context, &all, appender.is_some())?;
         let mut tally = Tally::default();
         let mut topics = Vec::new();
-        for passes in all {
+        for mut passes in all {
+            if let Some(Appender::AtSource(source)) = appender.as_deref_mut() {
+                passes.has_create_time = source.has_create_time(passes.topic());
+            }
             if let Some(Appender::Transaction(transaction)) = appender.as_deref_mut()
                 && has_origins
             {
@@ -176,6 +184,10 @@ impl Undo {
                 };
                 if let Some(Appender::Live(live)) = appender.as_deref_mut() {
                     correct_live(context, &passes, pass, live, &mut add)?;
+                    continue;
+                }
+                if let Some(Appender::AtSource(source)) = appender.as_deref_mut() {
+                    source.correct(context, &passes, pass, &mut add)?;
                     continue;
                 }
                 for (key, slot) in pass.slots {

@@ -215,6 +215,9 @@ pub fn note_restored(
     let Some(record) = catalog.owner() else {
         return Ok(());
     };
+    if plan.kafka.is_some() {
+        return Ok(());
+    }
     if !request.is_whole() || request.no_groups || !request.group_suffix.is_empty() {
         return Ok(());
     }

@@ -21,6 +21,9 @@ pub(super) fn fit(
     if request.time_ms.is_none() {
         name_predecessors(plan, archived);
     }
+    if target.is_kafka {
+        return Ok(());
+    }
     let is_waiting = match awaits_restore(cluster) {
         // A restore of single topics needs no right to the settings of the cluster.
         Err(error) if error.kind == ErrorKind::AccessDenied && !request.is_whole() => false,

@@ -210,7 +210,7 @@ impl Job<'_> {
         }
     }
 
-    fn read(&self, part: &Part, from: i64) -> Outcome<Vec<BatchRange>> {
+    pub(super) fn read(&self, part: &Part, from: i64) -> Outcome<Vec<BatchRange>> {
         let offsets = part.offsets().start.max(from)..part.offsets().end;
         let lost = vec![BatchRange::lost(offsets.start, offsets.end)];
         let Part::Object(mut object) = part.clone() else {

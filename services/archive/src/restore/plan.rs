@@ -13,6 +13,7 @@ use ottla_state::time_text;
 
 use super::RestoreRequest;
 use super::attach::Attached;
+use super::kafka::IntoKafka;
 use super::source::{Log, Source, SourceTopic};
 use super::target::{Mark, Target};
 use crate::settings::{Configs, KEYS_HIDDEN, SECRET, Settings};
@@ -36,6 +37,8 @@ pub struct Plan {
     pub missing: Vec<String>,
     /// Errors that block the restore. If there is any, nothing is changed.
     pub obstacles: Vec<Error>,
+    /// This is set if the target is not Ottla.
+    pub(super) kafka: Option<IntoKafka>,
     pub wait: Wait,
 }
 

@@ -62,6 +62,10 @@ pub fn execute(
     };
     let notify = &notify_once;
     let catalog = &catalog.reusing_memory();
+    if let Some(kafka) = &plan.kafka {
+        super::kafka::execute(plan, kafka, catalog, options, request, notify)?;
+        return Ok(std::mem::take(&mut *missing.lock()));
+    }
     let mut options = options.clone();
     if plan.wait != Wait::None && !options.client_id.starts_with(OWN_CLIENT_PREFIX) {
         options.client_id.insert_str(0, OWN_CLIENT_PREFIX);
@@ -180,7 +184,7 @@ fn begin(cluster: &mut Cluster, catalog: &Catalog, plan: &Plan) -> Outcome {
     refusals.pop().map_or(Ok(()), Err)
 }
 
-fn finish(cluster: &mut Cluster, plan: &Plan, notify: &dyn Fn(Event)) -> Outcome {
+pub(super) fn finish(cluster: &mut Cluster, plan: &Plan, notify: &dyn Fn(Event)) -> Outcome {
     let settings = &plan.settings;
     // Create all ACLs in one request: the first ACL may revoke the permission to create the second.
     let add_acls = |cluster: &mut Cluster| match &settings.acls[..] {
@@ -269,7 +273,7 @@ fn set_group_keys(
 
 /// Sets a group's positions. The coordinator refuses that if the group has gained members since the
 /// plan was made.
-fn set_positions(
+pub(super) fn set_positions(
     cluster: &mut Cluster,
     group: &str,
     GroupPlan { kind, positions }: &GroupPlan,
@@ -303,7 +307,7 @@ fn set_positions(
     accepted(&doing, code, None)
 }
 
-fn delete_progress_group(cluster: &mut Cluster, progress_group: &str) {
+pub(super) fn delete_progress_group(cluster: &mut Cluster, progress_group: &str) {
     let request =
         DeleteGroupsRequest::default().with_groups_names(vec![GroupId(str_bytes(progress_group))]);
     let code =

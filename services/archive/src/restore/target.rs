@@ -20,6 +20,9 @@ use crate::settings::{Configs, Settings};
 
 /// The name of the progress group is this prefix followed by the restore time.
 pub(super) const PROGRESS_GROUP_PREFIX: &str = "ottla-restore-";
+/// Kafka has no `ottla.mirror.of`, so a topic that is being filled has its mark in the progress
+/// group, after this prefix.
+pub(super) const BEGUN_PREFIX: &str = "begun:";
 
 /// Identifies the archived topic and the time from which a topic is being restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +52,8 @@ impl fmt::Display for Mark {
 
 #[derive(Debug, Default)]
 pub struct Target {
+    /// The cluster is not Ottla, and has no mirrors.
+    pub is_kafka: bool,
     pub brokers: i16,
     pub topics: BTreeSet<String>,
     pub topic_ids: BTreeSet<TopicId>,
@@ -69,9 +74,12 @@ pub struct Target {
 
 impl Target {
     pub(super) fn of(cluster: &mut Cluster, is_whole: bool) -> Outcome<Target> {
+        let defaults = defaults(cluster)?;
+        let is_kafka = !defaults.contains_key(MIRROR_OF) && !cluster.has_ottla_version()?;
         // Writing the records needs the same permission as exporting users' keys, so a missing
         // permission is detected before any topic is created.
-        let keys = users::export(cluster).map_err(|error| match error.kind {
+        let keys = (is_whole || !is_kafka).then(|| users::export(cluster));
+        let keys = keys.unwrap_or(Ok(None)).map_err(|error| match error.kind {
             ErrorKind::AccessDenied => Error {
                 what: "this user is not authorized to restore".to_owned(),
                 ..error
@@ -92,7 +100,8 @@ impl Target {
             marks: mirrors
                 .filter_map(|(name, of)| Some((name, Mark::parse(&of)?)))
                 .collect(),
-            defaults: defaults(cluster)?,
+            defaults,
+            is_kafka,
             ..Target::default()
         };
         for listed in cluster.list_groups(&[], &[])? {
@@ -100,9 +109,11 @@ impl Target {
             target.group_kinds.insert(listed.group.clone(), kind);
             if listed.group.starts_with(PROGRESS_GROUP_PREFIX) {
                 for ((topic, _), (_, text)) in cluster.committed_with_metadata(&listed.group)? {
-                    if let Some(mark) = Mark::parse(&text)
+                    let begun = text.strip_prefix(BEGUN_PREFIX);
+                    if let Some(mark) = Mark::parse(begun.unwrap_or(&text))
                         && target.topics.contains(&topic)
                         && *target.marks.entry(topic.clone()).or_insert(mark) == mark
+                        && begun.is_none()
                     {
                         target.filled.insert(topic);
                     }

@@ -211,7 +211,7 @@ impl<'a> LiveKeys<'a> {
 }
 
 /// Marks the corrected fields that have their faulty values again in `newest`.
-fn mark_returned(plan: &mut KeyPlan, newest: &Value, has_rule: impl Fn(&str) -> bool) {
+pub(super) fn mark_returned(plan: &mut KeyPlan, newest: &Value, has_rule: impl Fn(&str) -> bool) {
     let correction = &mut plan.correction;
     let mut mark = |field: &str, value: Option<&[u8]>| {
         let mut changes = correction.changes.iter_mut();

@@ -58,6 +58,8 @@ pub enum Action {
     Scattered,
     /// A live undo has corrected the field, and a later write has brought the faulty value back.
     Returned,
+    /// Another write reached a copy's source just before the correction, which has replaced it.
+    Race,
 }
 
 impl Action {
@@ -72,6 +74,7 @@ impl Action {
             Action::InTransaction => "in-transaction",
             Action::Scattered => "scattered",
             Action::Returned => "returned",
+            Action::Race => "race",
         }
     }
 }

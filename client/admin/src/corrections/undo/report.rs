@@ -69,6 +69,8 @@ pub struct Report {
     /// The first corrected keys that others wrote during the commit, and may have given the faulty
     /// values again. In a live undo, they are known to have those.
     pub concurrent: Vec<Vec<u8>>,
+    /// The first keys that are listed as [`Action::Race`].
+    pub races: Vec<Vec<u8>>,
     /// The fields that every write changes, and that no rule names.
     pub always_changed: Vec<String>,
     pub warnings: Vec<String>,
@@ -125,6 +127,10 @@ impl Tally {
             && report.concurrent.len() < CONCURRENT_MAX
         {
             report.concurrent.push(plan.shown_key().to_vec());
+        }
+        if changes.iter().any(|it| it.action == Action::Race) && report.races.len() < CONCURRENT_MAX
+        {
+            report.races.push(plan.shown_key().to_vec());
         }
         match plan.left {
             None => {}
