@@ -2,6 +2,7 @@
 
 mod failback;
 mod past;
+mod switch;
 mod whole;
 
 use ottla_testkit::ports::free_port;

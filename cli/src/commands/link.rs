@@ -2,6 +2,8 @@
 
 mod alter;
 mod check;
+mod promote;
+mod way_back;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -10,7 +12,7 @@ use clap::{Args, Subcommand};
 use ottla_client::cluster::{ClientOptions, Cluster};
 use ottla_client::error::Error;
 use ottla_client::values::show_time;
-use ottla_link::admin::{self, Lacking, Status};
+use ottla_link::admin::{self, Status};
 use ottla_link::definition::{Keys, Link};
 use ottla_link::report::{Health, Progress};
 use serde_json::json;
@@ -53,13 +55,15 @@ pub(crate) enum LinkCommand {
     Resume(Named),
     /// Fail over: catch up if the source is reachable, make the topics writable, and report the
     /// records that were not copied
-    Promote {
-        #[command(flatten)]
-        link: Named,
-        /// Promote the topics as they are, without contacting the source
-        #[arg(long)]
-        now: bool,
-    },
+    ///
+    /// With --fence, first stop the writes at the source, so that no record is left behind. It
+    /// prints what it would change there, and with --yes does it. Repeat it if it is interrupted.
+    Promote(promote::PromoteArgs),
+    /// Go back to the source with the same offsets and group positions; with --yes, do it
+    ///
+    /// The promoted topics become read-only here, the source gets their newer records, and its
+    /// fence is lifted. The source may be Apache Kafka. Repeat the command if it is interrupted.
+    Return(way_back::ReturnArgs),
     /// Delete a link and its stored credentials; its topics stay unchanged
     Delete(Named),
 }
@@ -128,7 +132,10 @@ impl SourceArgs {
 
     /// Connects to the source of an existing link, whose own credentials no command can read.
     fn connect(&self, link: &Link, client: &ClientArgs) -> Outcome<Cluster> {
-        let source = Cluster::connect(options_of(link, client.timeout)?);
+        let source = Cluster::connect(ClientOptions {
+            log_notice,
+            ..options_of(link, client.timeout)?
+        });
         let source = source.and_then(|mut it| it.metadata(Some(&[]), false).map(|_| it));
         Ok(source.map_err(|error| match self.is_given() {
             true => error,
@@ -164,24 +171,8 @@ pub(crate) fn run(command: &LinkCommand, client: &ClientArgs) -> Outcome {
             admin::resume(here, name)?;
             notice!("link \"{name}\" is following");
         }
-        LinkCommand::Promote { link, now } => {
-            let Lacking { partitions, notes } = admin::promote(here, &link.name, *now)?;
-            notice!(
-                "link \"{}\" is promoted: its topics are writable",
-                link.name
-            );
-            notes.iter().for_each(|note| log_notice(note));
-            log_notice(match partitions.is_empty() {
-                true if notes.is_empty() => "everything that the source had is copied",
-                true => "apart from that, the copies end where the source does",
-                false => {
-                    "records not copied, as last known; the source may have received more since:"
-                }
-            });
-            if !partitions.is_empty() || client.output != OutputFormat::Table {
-                lacks(&partitions).print(client.output);
-            }
-        }
+        LinkCommand::Promote(args) => promote::run(args, here, client)?,
+        LinkCommand::Return(args) => way_back::run(args, here, client)?,
         LinkCommand::Delete(Named { name }) => {
             let left = admin::delete(here, name)?;
             notice!("link \"{name}\" is deleted");
@@ -369,17 +360,4 @@ fn show(status: &Status, output: OutputFormat) {
     );
     table.print(output);
     remarks(status);
-}
-
-fn lacks(partitions: &[Progress]) -> Table {
-    table! {
-        for one in partitions;
-        let last_error = one.last_error.as_ref().filter(|_| one.health != Health::Well);
-        "topic" => one.at.0,
-        "partition" => one.at.1,
-        "from_offset" => one.lacks_from(),
-        "not_copied" => one.lag_records(),
-        "known_at" => one.heard_ms.map(show_time),
-        "trouble" => last_error.map(|(_, cause)| cause),
-    }
 }

@@ -30,6 +30,13 @@ pub struct ListedGroup {
     pub coordinator: i32,
 }
 
+impl ListedGroup {
+    /// A group of a broker that reports no states counts as having members.
+    pub fn has_members(&self) -> bool {
+        !matches!(self.state.as_deref(), Some("Empty" | "Dead"))
+    }
+}
+
 impl Cluster {
     /// Returns the broker that coordinates `group`.
     pub fn coordinator(&mut self, group: &str) -> Outcome<i32> {

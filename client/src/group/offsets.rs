@@ -7,6 +7,9 @@ use crate::cluster::committed::NON_MEMBER;
 use crate::cluster::offsets::At;
 use crate::error::Outcome;
 
+/// Offsets with the metadata of their commits.
+pub type Positions = BTreeMap<At, (i64, String)>;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetKind {
     /// The committed offsets of a classic, consumer or streams group.
@@ -46,6 +49,29 @@ impl OffsetKind {
                 all.map(|(at, one)| (at, one.start_offset)).collect()
             }
         })
+    }
+
+    /// Like `read`, with the metadata of each offset. A share group has none.
+    pub fn read_with_metadata(self, cluster: &mut Cluster, group: &str) -> Outcome<Positions> {
+        if self == Self::Committed {
+            return cluster.committed_with_metadata(group);
+        }
+        let all = self.read(cluster, group)?.into_iter();
+        Ok(all.map(|(at, it)| (at, (it, String::new()))).collect())
+    }
+
+    /// Like `write`, with the metadata of each offset.
+    pub fn write_with_metadata(
+        self,
+        cluster: &mut Cluster,
+        group: &str,
+        positions: &Positions,
+    ) -> Outcome<i16> {
+        if self == Self::Committed {
+            return cluster.commit_with_metadata(group, NON_MEMBER, positions);
+        }
+        let offsets = positions.iter().map(|(at, it)| (at.clone(), it.0));
+        self.write(cluster, group, &offsets.collect())
     }
 
     /// Sets offsets of a group without members. Returns the first error code, or 0.

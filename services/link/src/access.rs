@@ -8,10 +8,11 @@ use ottla_client::cluster::Cluster;
 use ottla_client::error::Outcome;
 use ottla_client::quotas::Quota;
 use ottla_protocol::error::ErrorCode;
-use ottla_security::acl::{Acl, Operation, PatternType, Permission, ResourceType};
+use ottla_security::acl::{Acl, PatternType};
 use ottla_security::quota::Entity;
 
 use crate::definition::Keys;
+use crate::moved::Fence;
 
 /// A metadata value holds at most 32 kB.
 const HASHES_PER_KEY: usize = 1_500;
@@ -94,24 +95,10 @@ pub(crate) fn read_acls(cluster: &mut Cluster) -> Outcome<Option<Vec<Acl>>> {
     }
 }
 
-fn is_for_everybody_on_one_topic(acl: &Acl) -> bool {
-    (acl.resource_type, acl.pattern_type) == (ResourceType::Topic, PatternType::Literal)
-        && &*acl.principal.0 == "User:*"
-        && &*acl.host == "*"
-}
-
 /// Whether the ACL has the form of a fence. No link copies such an ACL: it may be the fence of an
 /// earlier link, and would stop the producers that have moved here.
 pub(crate) fn is_fence(acl: &Acl) -> bool {
-    is_for_everybody_on_one_topic(acl)
-        && (acl.permission, acl.operation) == (Permission::Deny, Operation::Write)
-}
-
-/// Whether one of `fences` may have added the ACL. A fence can also need an ALLOW for the readers.
-pub(crate) fn may_belong_to_fence(acl: &Acl, fences: &Keys) -> bool {
-    let is_allow = acl.permission == Permission::Allow;
-    fences.contains_key(&*acl.name)
-        && (is_fence(acl) || is_allow && is_for_everybody_on_one_topic(acl))
+    *acl == Fence::acl(&acl.name)
 }
 
 /// Returns why Ottla cannot have this quota.
@@ -185,8 +172,6 @@ pub(crate) fn write_made(
 
 #[cfg(test)]
 mod tests {
-    use ottla_security::Principal;
-
     use super::*;
 
     fn quota(user: &str, value: f64) -> Quota {
@@ -245,24 +230,5 @@ mod tests {
             assert_eq!(write_made(&keys, "acls", &hashes), []);
         }
         assert_eq!(read_made(&keys, "quotas"), [7].into());
-    }
-
-    #[test]
-    fn only_a_denial_of_writes_to_one_topic_for_everybody_is_a_fence() {
-        let fence = Acl {
-            resource_type: ResourceType::Topic,
-            pattern_type: PatternType::Literal,
-            name: "orders".into(),
-            principal: Principal("User:*".into()),
-            host: "*".into(),
-            operation: Operation::Write,
-            permission: Permission::Deny,
-        };
-        let fences = Keys::from([("orders".to_owned(), String::new())]);
-        assert!(is_fence(&fence) && may_belong_to_fence(&fence, &fences));
-        assert!(!may_belong_to_fence(&fence, &Keys::new()));
-        let mut of_one_user = fence;
-        of_one_user.principal = Principal("User:shop".into());
-        assert!(!is_fence(&of_one_user) && !may_belong_to_fence(&of_one_user, &fences));
     }
 }

@@ -5,12 +5,16 @@ mod alter;
 mod check;
 mod create;
 pub(crate) mod failback;
+mod fence;
 mod level;
 mod origin;
 mod promote;
+mod quiet;
+mod selection;
 mod status;
 pub(crate) mod stored;
 mod truncate;
+mod way_back;
 
 use ottla_client::cluster::Cluster;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
@@ -21,9 +25,11 @@ pub use check::{check, check_records, differences};
 pub use create::create;
 pub use level::{require_moves, supports_moves};
 pub use origin::Origin;
-pub use promote::{Lacking, promote};
+pub use promote::{FencePlan, Lacking, plan_fence, promote, promote_fenced, promote_some};
+pub use selection::Selection;
 pub use status::{Status, status};
 pub use stored::{existing, names};
+pub use way_back::{ReturnOptions, ReturnPlan, Returned, TopicPlan, plan_return, return_topics};
 
 use crate::definition::{Keys, Link, STOPPED_PREFIX, State, unproven_mark};
 
@@ -55,6 +61,12 @@ pub fn delete(here: &mut Cluster, name: &str) -> Outcome<Vec<String>> {
     link.missed_of(&copies)
         .iter()
         .for_each(|note| here.log_notice(note));
+    for (topic, fence) in fence::recorded(&link, link.fences.keys()) {
+        let changes = fence.changes();
+        here.log_notice(&format!(
+            "topic \"{topic}\" stays fenced at the source: {changes}"
+        ));
+    }
     Ok(copies.into_keys().collect())
 }
 

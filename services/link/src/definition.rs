@@ -28,6 +28,7 @@ pub const CHECKED_PREFIX: &str = "checked.";
 pub(crate) const COMPLETE_PREFIX: &str = "complete.";
 pub(crate) const TRUNCATED_PREFIX: &str = "truncated.";
 pub(crate) const LACKS_PREFIX: &str = "lacks.";
+pub(crate) const SWITCHING: &str = "switching";
 pub const FENCE_PREFIX: &str = "fence.";
 pub const PROMOTED_PREFIX: &str = "promoted.";
 /// The `max.message.bytes` that stops producers at a source. A transaction marker still fits.
@@ -44,6 +45,14 @@ pub enum State {
 }
 
 impl State {
+    /// Treats an unknown state, written by a later version, as paused.
+    fn of(name: &str) -> State {
+        let mut states = [State::Following, State::Promoting, State::Promoted].into_iter();
+        states
+            .find(|one| one.name() == name)
+            .unwrap_or(State::Paused)
+    }
+
     pub fn name(self) -> &'static str {
         match self {
             State::Following => "following",
@@ -116,10 +125,13 @@ pub struct Link {
     pub truncated: Keys,
     /// For each topic name, the fence that a promotion has set at the source, or is about to set.
     pub fences: Keys,
-    /// The topics that were promoted while the link went on, by name.
+    /// For each name of a topic that was promoted, what was copied of it.
     pub promoted: Keys,
     /// `topics` and `exclude`, compiled when they are first needed.
     pub patterns: OnceLock<Outcome<[Regex; 2]>>,
+    /// While a promotion with a fence or of some topics is unfinished: the state in which the link
+    /// goes on. The promotion pauses the link for a moment.
+    pub switching: Option<State>,
 }
 
 impl Link {
@@ -130,7 +142,6 @@ impl Link {
             all.filter_map(|(key, value)| Some((key.strip_prefix(prefix)?.into(), value.clone())))
                 .collect()
         };
-        let mut states = [State::Following, State::Promoting, State::Promoted].into_iter();
         Link {
             name: name.to_owned(),
             created_ms: text(CREATED).parse().unwrap_or(0),
@@ -144,10 +155,7 @@ impl Link {
             check: text(CHECK).parse().unwrap_or(0),
             source_cluster_id: text(SOURCE),
             client: below(CLIENT_PREFIX),
-            // Treat an unknown state, written by a later version, as paused.
-            state: states
-                .find(|one| one.name() == text(STATE))
-                .unwrap_or(State::Paused),
+            state: State::of(&text(STATE)),
             round: text(ROUND).parse().unwrap_or(0),
             stopped: below(STOPPED_PREFIX),
             missed: below(MISSED_PREFIX),
@@ -162,6 +170,7 @@ impl Link {
             fences: below(FENCE_PREFIX),
             promoted: below(PROMOTED_PREFIX),
             patterns: OnceLock::new(),
+            switching: keys.get(SWITCHING).map(|name| State::of(name)),
         }
     }
 
@@ -211,10 +220,11 @@ impl Link {
     }
 
     /// Returns whether the link follows this topic. Topics that start with two underscores are
-    /// internal to each cluster, and never match. Neither does a topic that was promoted alone.
+    /// internal to each cluster, and never match. Neither does a topic that was promoted before
+    /// the others.
     pub fn matches(&self, name: &str) -> bool {
         !name.starts_with("__")
-            && !self.promoted.contains_key(name)
+            && (self.state.has_ended() || !self.promoted.contains_key(name))
             && self
                 .compiled()
                 .as_ref()

@@ -14,5 +14,6 @@ pub mod differences;
 pub mod follow;
 pub mod gaps;
 pub mod layout;
+pub mod moved;
 pub mod report;
 pub mod run;

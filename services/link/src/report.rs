@@ -33,6 +33,8 @@ pub(crate) enum Line {
     Round(Round),
     /// A note about something that the link does not copy.
     Note(String),
+    /// A sentence about records that the source has gained since the promotion.
+    Late(String),
     /// The broker is currently writing to this cluster for the link.
     Writing,
 }

@@ -1,7 +1,7 @@
 //! Runs the links on one broker. Each link has these jobs: a planner, a copier for each source
 //! broker that leads a needed partition, a metadata sync, which is active on only one broker of the
-//! cluster, and a monitor, which reports to the board. A promoted link has only the monitor. One
-//! further job reports the losses of all links, including deleted ones.
+//! cluster, and a monitor, which reports to the board. A promoted link has only the monitor and a
+//! watch of its source. One further job reports the losses of all links, including deleted ones.
 //!
 //! No progress is stored on disk: a copy resumes at the end of its log.
 
@@ -13,6 +13,7 @@ mod monitor;
 mod planner;
 #[cfg(test)]
 mod tests;
+mod watch;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -151,6 +152,7 @@ impl Links {
         if let Some(run) = self.all().into_iter().find(|run| run.name == name) {
             lines.extend((run.writers.load(Ordering::SeqCst) > 0).then_some(Line::Writing));
             lines.extend(run.sync_report.lock().clone());
+            lines.extend(run.late_writes.lock().iter().cloned().map(Line::Late));
             lines.extend(
                 run.reported()
                     .into_iter()
@@ -240,6 +242,7 @@ struct Run {
     progress: Mutex<BTreeMap<At, Progress>>,
     sync_report: Mutex<Vec<Line>>,
     check_report: Mutex<Vec<CheckLine>>,
+    late_writes: Mutex<Vec<String>>,
     /// The last known addresses of the source's brokers.
     addresses: Mutex<BTreeSet<String>>,
 }
@@ -258,6 +261,7 @@ impl Run {
             progress: Mutex::default(),
             sync_report: Mutex::default(),
             check_report: Mutex::default(),
+            late_writes: Mutex::default(),
             addresses: Mutex::default(),
         });
         if !link.state.has_ended() {

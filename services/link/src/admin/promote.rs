@@ -4,19 +4,26 @@
 //! The record of what is missing is stored before the first topic is released, so a repeated
 //! command reports the same result.
 
+mod fenced;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::{At, LATEST, Leaders};
-use ottla_client::configuration::{self, Resource};
+use ottla_client::configuration::{self, Changed};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::mirror::MIRROR_OF;
 use ottla_client::retry::Backoff;
-use ottla_platform::{elapsed, now, sleep};
+use ottla_platform::{elapsed, now, sleep, wall_ms};
 
-use super::status::{POLL_INTERVAL, fresh_round, halt, status};
-use super::{state, stored};
-use crate::definition::{LACKS_PREFIX, State};
+pub(super) use fenced::withdraw;
+pub use fenced::{FencePlan, plan_fence, promote_fenced};
+
+use super::status::{POLL_INTERVAL, Status, fresh_round, halt, status, wait};
+use super::{Selection, differences, require_moves, state, stored};
+use crate::definition::{Keys, LACKS_PREFIX, Link, SWITCHING, State};
+use crate::differences::{Kind, Verdict};
+use crate::moved::{Key, Promoted};
 use crate::report::{Health, Line, Progress};
 
 /// The size at which a list is split. A metadata value holds at most 32 kB, and one line takes less
@@ -33,12 +40,22 @@ pub struct Lacking {
 
 /// Promotes a link. With `at_once`, the source is not contacted.
 pub fn promote(here: &mut Cluster, name: &str, at_once: bool) -> Outcome<Lacking> {
-    let copies = releasable(here, name)?;
+    promote_some(here, name, &Selection::default(), at_once)
+}
+
+/// Like [`promote`]. Unless all topics are selected, the link goes on with the others.
+pub fn promote_some(
+    here: &mut Cluster,
+    name: &str,
+    selection: &Selection,
+    at_once: bool,
+) -> Outcome<Lacking> {
+    let copies = releasable(here, name, selection)?;
     let link = match stored::existing(here, name) {
         // The copies belong to a deleted link, so nothing is known about their source.
         Err(error) if error.kind == ErrorKind::NotFound && at_once && !copies.is_empty() => {
             let gaps = stored::gaps(here, name)?;
-            release(here, name)?;
+            release(here, name, selection)?;
             return Ok(Lacking {
                 partitions: copies.into_keys().map(Progress::unknown).collect(),
                 notes: gaps.iter().map(ToString::to_string).collect(),
@@ -46,47 +63,103 @@ pub fn promote(here: &mut Cluster, name: &str, at_once: bool) -> Outcome<Lacking
         }
         link => link?,
     };
-    if link.lacks.is_empty() {
-        let has_caught_up = match link.state {
-            State::Following if !at_once => catch_up(here, name)?,
-            State::Paused if !at_once => return Err(behind(name, "the link is paused")),
+    if !link.lacks.is_empty() {
+        return finish(here, name);
+    }
+    let all = Selection::default();
+    let selection = if link.state.has_ended() {
+        &all
+    } else {
+        selection
+    };
+    if !selection.is_all() {
+        require_moves(here, "--topics")?;
+        selected(here, &link, selection)?;
+    }
+    let has_caught_up = match resume_switch(here, name)? {
+        State::Following if !at_once => catch_up(here, name, selection)?,
+        State::Paused if !at_once => return Err(behind(name, "the link is paused")),
+        _ => false,
+    };
+    let differences = match has_caught_up {
+        true => lasting_differences(here, None, name, selection)?,
+        false => Vec::new(),
+    };
+    let last = match selection.is_all() {
+        true => halt(here, name, State::Promoting)?,
+        false => halt_to_switch(here, name)?,
+    };
+    conclude(here, name, selection, last, has_caught_up, differences)
+}
+
+/// Returns what differs between the clusters, apart from what the promotion itself settles.
+fn lasting_differences(
+    here: &mut Cluster,
+    source: Option<&mut Cluster>,
+    name: &str,
+    selection: &Selection,
+) -> Outcome<Vec<String>> {
+    let is_fenced = source.is_some();
+    let mut found = differences(here, name, source)?;
+    found.retain(|one| {
+        let is_settled = match one.kind {
+            Kind::Records | Kind::Transaction => true,
+            Kind::Writer => is_fenced,
+            Kind::Group => is_fenced && one.topic.is_some(),
             _ => false,
         };
-        let mut last = halt(here, name, State::Promoting)?;
-        let stable = last_stable_offsets(here, &last.partitions);
-        for one in &mut last.partitions {
-            match stable.get(&one.at).copied() {
-                Some(from) if Some(from) < one.end => {
-                    one.aborted_from = Some(from);
-                    last.notes.push(format!(
-                        "{}-{} had open transactions from offset {from} on, which are aborted \
-                         here even if the source commits them",
-                        one.at.0, one.at.1
-                    ));
-                }
-                Some(_) => {}
-                // Any transaction may be open, so the first missing offset is unknown.
-                None => one.end = None,
-            }
-        }
-        if has_caught_up {
-            last.partitions
-                .retain(|one| !one.is_whole() || one.aborted_from.is_some());
-        } else {
-            last.notes
-                .extend(last.round.and_then(|round| round.last_error));
-            last.notes
-                .push("the source may have topics and group offsets that were not copied".into());
-        }
-        let partitions = last
-            .partitions
-            .into_iter()
-            .map(Box::new)
-            .map(Line::Partition);
-        let lines = partitions.chain(last.notes.into_iter().map(Line::Note));
-        stored::change(here, name, lists(lines))?;
+        let is_selected = one.topic.as_ref().is_none_or(|topic| selection.has(topic));
+        is_selected && !(is_settled && one.verdict == Verdict::Differs)
+    });
+    Ok(found.iter().map(ToString::to_string).collect())
+}
+
+/// Records what the copies of a halted link have, and releases them.
+fn conclude(
+    here: &mut Cluster,
+    name: &str,
+    selection: &Selection,
+    mut last: Status,
+    has_caught_up: bool,
+    differences: Vec<String>,
+) -> Outcome<Lacking> {
+    last.partitions.retain(|one| selection.has(&one.at.0));
+    note_open_transactions(here, &mut last);
+    let records = records(here, &last.partitions)?;
+    stored::change_many(here, name, records.into_iter())?;
+    if has_caught_up {
+        last.partitions
+            .retain(|one| !one.is_whole() || one.aborted_from.is_some());
+    } else {
+        last.notes
+            .extend(last.round.and_then(|round| round.last_error));
+        last.notes
+            .push("the source may have topics and group offsets that were not copied".into());
     }
-    release(here, name)?;
+    for difference in differences {
+        if !last.notes.contains(&difference) {
+            last.notes.push(difference);
+        }
+    }
+    let (partitions, notes) = (last.partitions, last.notes);
+    if !selection.is_all() {
+        release(here, name, selection)?;
+        let copies = stored::copies(here, name)?;
+        let has_others = copies.keys().any(|it| last.link.fences.contains_key(it));
+        let ended = (!has_others).then(|| (SWITCHING.to_owned(), None));
+        let resumed = state(last.link.switching.unwrap_or(State::Following));
+        stored::change(here, name, ended.into_iter().chain([resumed]))?;
+        return Ok(Lacking { partitions, notes });
+    }
+    let partitions = partitions.into_iter().map(Box::new).map(Line::Partition);
+    let lines = partitions.chain(notes.into_iter().map(Line::Note));
+    let ending = [state(State::Promoting), (SWITCHING.to_owned(), None)];
+    stored::change(here, name, lists(lines).into_iter().chain(ending))?;
+    finish(here, name)
+}
+
+fn finish(here: &mut Cluster, name: &str) -> Outcome<Lacking> {
+    release(here, name, &Selection::default())?;
     stored::change(here, name, [state(State::Promoted)])?;
     status(here, name).map(|status| Lacking {
         partitions: status.partitions,
@@ -94,14 +167,83 @@ pub fn promote(here: &mut Cluster, name: &str, at_once: bool) -> Outcome<Lacking
     })
 }
 
-/// Returns the link's partitions. A user who is not allowed to release all topics fails here,
-/// before anything is changed.
-fn releasable(here: &mut Cluster, name: &str) -> Outcome<Leaders> {
-    let topics = Vec::from_iter(stored::copies(here, name)?.into_keys());
-    let unmarked = [(MIRROR_OF.to_owned(), None)].into();
-    for topic in &topics {
-        configuration::change(&Resource::Topic(topic), &unmarked, true, here)?;
+fn note_open_transactions(here: &mut Cluster, last: &mut Status) {
+    let stable = last_stable_offsets(here, &last.partitions);
+    for one in &mut last.partitions {
+        match stable.get(&one.at).copied() {
+            Some(from) if Some(from) < one.end => {
+                one.aborted_from = Some(from);
+                last.notes.push(format!(
+                    "{}-{} had open transactions from offset {from} on, which are aborted here \
+                     even if the source commits them",
+                    one.at.0, one.at.1
+                ));
+            }
+            Some(_) => {}
+            // Any transaction may be open, so the first missing offset is unknown.
+            None => one.end = None,
+        }
     }
+}
+
+/// Returns the keys that record the topics as promoted. `partitions` are in order.
+fn records(here: &mut Cluster, partitions: &[Progress]) -> Outcome<Vec<Key>> {
+    let topics = Vec::from_iter(partitions.chunk_by(|one, next| one.at.0 == next.at.0));
+    let names = Vec::from_iter(topics.iter().map(|topic| topic[0].at.0.clone()));
+    let marks = stored::marks(here, &names)?;
+    let keys = names.iter().zip(topics).map(|(name, topic)| {
+        let source_id = marks.get(name).and_then(|mark| mark.rsplit(':').next());
+        let promoted = Promoted {
+            at_ms: wall_ms(),
+            source_id: source_id.unwrap_or_default().to_owned(),
+            ends: topic.iter().map(|one| one.end).collect(),
+            has_aborts: topic.iter().any(|one| one.aborted_from.is_some()),
+            ..Promoted::default()
+        };
+        Promoted::key(name, Some(&promoted))
+    });
+    Ok(keys.collect())
+}
+
+/// Pauses the link for a promotion that may let it go on, and waits for its last writes.
+fn halt_to_switch(here: &mut Cluster, name: &str) -> Outcome<Status> {
+    let link = stored::existing(here, name)?;
+    let before = link.switching.unwrap_or(link.state).name().to_owned();
+    let switching = (SWITCHING.to_owned(), Some(before));
+    stored::change(here, name, [state(State::Paused), switching])?;
+    wait(here, name, |status| status.is_settled)
+}
+
+/// Undoes [`halt_to_switch`], and the records of topics that were not released after it. Returns
+/// the link's state.
+fn resume_switch(here: &mut Cluster, name: &str) -> Outcome<State> {
+    let link = stored::existing(here, name)?;
+    let Some(before) = link.switching.filter(|_| link.state == State::Paused) else {
+        return Ok(link.state);
+    };
+    let mut copies = stored::copies(here, name)?;
+    copies.retain(|topic, _| link.promoted.contains_key(topic));
+    let keys = copies.keys().map(|topic| Promoted::key(topic, None));
+    stored::change_many(here, name, keys.chain([state(before)]))?;
+    Ok(before)
+}
+
+/// Returns the ids of the selected topics that are still copies, by name.
+fn selected(here: &mut Cluster, link: &Link, selection: &Selection) -> Outcome<Keys> {
+    let mut copies = stored::copies(here, &link.name)?;
+    selection.require_any(&link.name, copies.keys().chain(link.promoted.keys()))?;
+    copies.retain(|topic, _| selection.has(topic));
+    Ok(copies)
+}
+
+/// Returns the selected partitions. A user who is not allowed to release all of their topics fails
+/// here, before anything is changed.
+fn releasable(here: &mut Cluster, name: &str, selection: &Selection) -> Outcome<Leaders> {
+    let mut topics = Vec::from_iter(stored::copies(here, name)?.into_keys());
+    topics.retain(|topic| selection.has(topic));
+    let unmarked = Changed::from([(MIRROR_OF.to_owned(), None)]);
+    let changes = Vec::from_iter(topics.iter().map(|it| (it.as_str(), unmarked.clone())));
+    configuration::change_topics(&changes, true, here)?;
     here.existing_topics(&topics)?;
     here.leaders(&topics.into_iter().collect())
 }
@@ -136,19 +278,19 @@ fn last_stable_offsets(here: &mut Cluster, partitions: &[Progress]) -> BTreeMap<
     found
 }
 
-fn release(here: &mut Cluster, name: &str) -> Outcome {
-    let copies = stored::copies(here, name)?;
-    copies.keys().try_for_each(|topic| here.release(topic))
+fn release(here: &mut Cluster, name: &str, selection: &Selection) -> Outcome {
+    let copies = stored::copies(here, name)?.into_keys();
+    here.release_all(&copies.filter(|topic| selection.has(topic)).collect())
 }
 
 /// Waits until the copies have caught up. Returns false if the source is gone.
-fn catch_up(here: &mut Cluster, name: &str) -> Outcome<bool> {
+fn catch_up(here: &mut Cluster, name: &str, selection: &Selection) -> Outcome<bool> {
     // Group offsets are clamped to the copied records, so a second metadata sync copies them again
     // after the records have arrived.
     for _ in 0..2 {
         let round = fresh_round(here, name)?;
         match round.last_error {
-            None => reach_ends(here, name, round.number)?,
+            None => reach_ends(here, name, selection, round.number)?,
             Some(_) if round.is_source_gone => {
                 here.log_notice("the source is gone");
                 return Ok(false);
@@ -161,7 +303,7 @@ fn catch_up(here: &mut Cluster, name: &str) -> Outcome<bool> {
 
 /// Waits until the copies reach the end offsets that the source had in sync round `round`, for as
 /// long as they make progress. Producers that keep writing to the source do not prolong the wait.
-fn reach_ends(here: &mut Cluster, name: &str, round: i64) -> Outcome {
+fn reach_ends(here: &mut Cluster, name: &str, selection: &Selection, round: i64) -> Outcome {
     let mut goals = BTreeMap::new();
     let mut before = Vec::new();
     let mut moved_at = now();
@@ -171,7 +313,7 @@ fn reach_ends(here: &mut Cluster, name: &str, round: i64) -> Outcome {
         for one in status
             .partitions
             .iter()
-            .filter(|one| one.health != Health::Stopped)
+            .filter(|one| one.health != Health::Stopped && selection.has(&one.at.0))
         {
             if one.round < round || one.end < *goals.entry(one.at.clone()).or_insert(one.source_end)
             {

@@ -30,7 +30,7 @@ pub struct Status {
     /// Sentences about everything that is not copied, including the gaps.
     pub notes: Vec<String>,
     /// Whether all responding brokers know the link's current state, and none of them is writing.
-    is_settled: bool,
+    pub(super) is_settled: bool,
 }
 
 impl Status {
@@ -78,6 +78,15 @@ pub fn status(here: &mut Cluster, name: &str) -> Outcome<Status> {
     };
     if status.link.lacks.is_empty() {
         collect_reports(here, &mut status)?;
+    } else if !status.link.promoted.is_empty() {
+        for broker in here.broker_ids()? {
+            let lines = stored::read(here, Some(broker), name).unwrap_or_default().1;
+            for line in lines {
+                if let Line::Late(note) = line {
+                    status.notes.push(note);
+                }
+            }
+        }
     }
     status.gaps = stored::gaps(here, name)?;
     let is_noted = |gap: &String| status.notes.iter().any(|note| note.starts_with(gap));
@@ -119,7 +128,7 @@ fn collect_reports(here: &mut Cluster, status: &mut Status) -> Outcome {
                 }
                 Line::Partition(_) | Line::Gap(_) | Line::Ready | Line::Copy { .. } => {}
                 Line::Round(round) => drop(status.round.get_or_insert(round)),
-                Line::Note(note) => status.notes.push(note),
+                Line::Note(note) | Line::Late(note) => status.notes.push(note),
                 Line::Writing => status.is_settled = false,
             }
         }
@@ -137,7 +146,11 @@ fn collect_reports(here: &mut Cluster, status: &mut Status) -> Outcome {
     Ok(())
 }
 
-fn wait(here: &mut Cluster, name: &str, until: impl Fn(&Status) -> bool) -> Outcome<Status> {
+pub(super) fn wait(
+    here: &mut Cluster,
+    name: &str,
+    until: impl Fn(&Status) -> bool,
+) -> Outcome<Status> {
     let give_up_at = now() + here.timeout().max(WAIT_TIMEOUT_MIN);
     loop {
         let status = status(here, name)?;

@@ -154,6 +154,17 @@ fn alter(
     results.try_for_each(|one| accepted(&doing, one.error_code, one.error_message))
 }
 
+/// Like [`change`], with as many requests as the keys need. It is atomic only for a few.
+pub(super) fn change_many(
+    here: &mut Cluster,
+    name: &str,
+    changes: impl Iterator<Item = (String, Option<String>)>,
+) -> Outcome {
+    let changes = Vec::from_iter(changes);
+    let mut requests = changes.chunks(TOPICS_PER_REQUEST);
+    requests.try_for_each(|some| change(here, name, some.to_vec()))
+}
+
 /// Describes one configuration key of the topics, or all keys. Each topic's result has its own
 /// error code.
 pub(crate) fn describe_topics(
@@ -171,7 +182,7 @@ pub(crate) fn describe_topics(
 }
 
 /// Returns the value of `ottla.mirror.of` for each of the topics that has it.
-pub(super) fn marks(cluster: &mut Cluster, names: &[String]) -> Outcome<Keys> {
+pub(crate) fn marks(cluster: &mut Cluster, names: &[String]) -> Outcome<Keys> {
     let mut marks = Keys::new();
     for result in describe_topics(cluster, names, Some(MIRROR_OF))? {
         let name = result.resource_name.to_string();

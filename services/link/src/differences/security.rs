@@ -57,7 +57,7 @@ impl Check<'_> {
     pub(super) fn acls(&mut self) -> Outcome {
         let theirs = self.read_with((Kind::Acl, "ACLs", "DESCRIBE"), access::read_acls)?;
         let mut theirs = theirs.flatten().unwrap_or_default();
-        theirs.retain(|acl| !access::may_belong_to_fence(acl, &self.link.fences));
+        theirs.retain(|acl| !(access::is_fence(acl) && self.link.fences.contains_key(&*acl.name)));
         if theirs.is_empty() {
             return Ok(());
         }

@@ -12,7 +12,7 @@ use ottla_service::{Context, CopyKind, Failure, Job, JobHandle, Next, Reporter};
 
 use super::Node;
 use crate::admin::stored;
-use crate::definition::link_of;
+use crate::definition::{Link, link_of};
 use crate::gaps::{self, Gap};
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -43,13 +43,15 @@ pub(super) fn store(node: &dyn Node, here: &mut Cluster, new: &Loss) -> Outcome<
 /// Returns the gaps of a link's copies, and of the topics that its promotion has released.
 pub(super) fn of_link(node: &dyn Node, name: &str) -> Vec<Gap> {
     let all = gaps::parse(&node.losses());
-    let promoted = all.first().and_then(|_| node.link(name));
-    let promoted = promoted.filter(|link| link.state.has_ended());
+    let link = all.first().and_then(|_| node.link(name));
+    let has_promoted = |link: &Link, topic: &str| {
+        link.promoted.contains_key(topic) || link.state.has_ended() && link.matches(topic)
+    };
     let is_of_link = |gaps: &&[Loss]| {
         node.topic(gaps[0].topic_id)
             .is_some_and(|topic| match link_of(topic.mark()) {
                 Some(link) => link == name,
-                None => promoted.iter().any(|link| link.matches(&topic.name)),
+                None => link.iter().any(|link| has_promoted(link, &topic.name)),
             })
     };
     let topics = all.chunk_by(|one, next| one.topic_id == next.topic_id);

@@ -1,5 +1,5 @@
 //! Reports a link to its broker's board: a pause, topics that fail or stall, a backlog that keeps
-//! growing, and a promotion that does not end.
+//! growing, and a promotion or a return that does not end.
 //!
 //! This job sends no requests, so it also reports while the link's other jobs hang.
 
@@ -8,12 +8,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_platform::now;
+use ottla_protocol::link::RETURNED;
 use ottla_service::{
     Context, CopyKind, Failure, FailureKind, Job, JobHandle, Next, Pause, Reporter,
 };
 
 use super::Run;
-use crate::definition::State;
+use crate::definition::{Link, State};
+use crate::moved::Promoted;
 use crate::report::{Health, Progress};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -53,7 +55,9 @@ struct Monitor {
     /// The topics of which this broker leads a partition.
     topics: BTreeMap<String, Reporter>,
     backlog: Backlog,
-    promotion: Option<Reporter>,
+    /// The command that keeps topics read-only for now, by the name of its duty.
+    switch: Option<(&'static str, Reporter)>,
+    watch: Option<JobHandle>,
     /// `None` once each partition that this broker leads has been copied or has stopped.
     first_check: Option<Reporter>,
 }
@@ -64,7 +68,8 @@ pub(super) fn start(run: &Arc<Run>) -> JobHandle {
         run: Arc::clone(run),
         topics: BTreeMap::new(),
         backlog: Backlog::default(),
-        promotion: None,
+        switch: None,
+        watch: None,
         first_check: Some(board.first_check(CopyKind::Link, "checking the source", &run.name)),
     };
     let reporter = run.reporter("catching up with the source", &run.name);
@@ -84,12 +89,16 @@ impl Job for Monitor {
         if link.state.has_ended() {
             self.run.stop_jobs();
         }
-        if link.state != State::Promoting {
-            self.promotion = None;
-        } else if self.promotion.is_none() {
-            let reporter = self.run.reporter("the promotion", &link.name);
-            reporter.set_deadline(Some(now() + PROMOTION_MAX));
-            self.promotion = Some(reporter);
+        let duty = self.unfinished_switch(&link);
+        if duty != self.switch.as_ref().map(|it| it.0) {
+            self.switch = duty.map(|duty| {
+                let reporter = self.run.reporter(duty, &link.name);
+                reporter.set_deadline(Some(now() + PROMOTION_MAX));
+                (duty, reporter)
+            });
+        }
+        if self.watch.is_none() && !link.promoted.is_empty() {
+            self.watch = Some(super::watch::start(&self.run));
         }
         context.reporter.set_deadline(self.backlog.overdue_at);
         let pause = (link.state == State::Paused).then(|| pause_of(&all));
@@ -115,6 +124,20 @@ fn pause_of(all: &[Progress]) -> Pause {
 }
 
 impl Monitor {
+    fn unfinished_switch(&self, link: &Link) -> Option<&'static str> {
+        if link.state == State::Promoting || link.switching.is_some() {
+            return Some("the promotion");
+        }
+        if link.promoted.is_empty() {
+            return None;
+        }
+        let read_only = self.run.node.copies(&format!("{}{RETURNED}", link.name));
+        let mut records = read_only
+            .iter()
+            .filter_map(|it| Promoted::of(link, &it.name));
+        records.any(|it| !it.is_returned).then_some("the return")
+    }
+
     /// Whether `all` has the outcome of a check for each partition that this broker leads. A
     /// replica without a leader counts too, because a broker is elected only after it has started.
     fn is_checked(&self, all: &[Progress]) -> bool {

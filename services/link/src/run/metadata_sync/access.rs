@@ -42,11 +42,7 @@ impl MetadataSync<'_> {
             return Ok(());
         };
         let ours = acls::describe(&mut self.here)?;
-        // A fence is recorded before it is set, which may have happened during this round.
-        let mut fences = self.run.stored().unwrap_or_default().fences;
-        fences.extend(self.link.fences.clone());
-        let may_create =
-            |acl: &Acl| !access::is_fence(acl) && !access::may_belong_to_fence(acl, &fences);
+        let may_create = |acl: &Acl| !access::is_fence(acl);
         let plan = self.plan(ACLS, [&theirs, &ours], may_create)?;
         if plan.create.is_empty() && plan.remove.is_empty() {
             return Ok(());

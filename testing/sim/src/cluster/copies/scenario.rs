@@ -27,6 +27,8 @@ pub(super) enum Failover {
     Planned,
     /// The link is promoted at once, while the producers go on.
     Forced,
+    /// The producers go on, and the promotion stops them with a fence.
+    Fenced,
 }
 
 /// An unclean election that is provoked in the east.
@@ -139,6 +141,7 @@ impl Scenario {
         let oddities = [Oddity::NoUrls, Oddity::OtherUrls, Oddity::OtherTopics];
         let oddity = oddities[rng.random_range(0..oddities.len())];
         let failover = match kind == 2 || (kind != 6 && rng.random_bool(0.5)) {
+            true if seed % 16 == 2 => Failover::Fenced,
             true => Failover::Planned,
             false => Failover::Forced,
         };

@@ -14,7 +14,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 
 use super::oracle::{Origin, Outcome, Place, Side};
-use super::scenario::Scenario;
+use super::scenario::{Failover, Scenario};
 use super::shared::Shared;
 use super::site::{BROKERS, Site};
 use crate::cluster::requests::{Progress, Sent};
@@ -233,12 +233,19 @@ impl Writer {
         let now_ms = shared.now_ms();
         let mut oracle = shared.oracle.lock();
         self.batch.clear();
+        // Without ACLs, a fence lets the smallest records pass.
+        let is_fenced = shared.scenario.failover == Some(Failover::Fenced);
+        let padding: &[(&[u8], _)] = if is_fenced {
+            &[(b"padding-header", None)]
+        } else {
+            &[]
+        };
         for _ in 0..rng.random_range(1..=3) {
             let key = rng.random_range(0..KEYS);
             let is_tombstone = rng.random_ratio(1, 6);
             let record = oracle.ledger.send(origin, place, key, is_tombstone, now_ms);
             let value = record.value.as_ref().map(String::as_bytes);
-            batch.append(record.id, Some(record.key.as_bytes()), value, &[]);
+            batch.append(record.id, Some(record.key.as_bytes()), value, padding);
             self.batch.push(record.id);
         }
         let batch = batch.build().expect("a small batch can be built");

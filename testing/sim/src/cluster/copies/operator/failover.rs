@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ottla_link::admin;
+use ottla_link::admin::{self, Lacking, Selection};
 use ottla_link::definition::Link;
 use ottla_platform::sleep;
 use ottla_protocol::types::TopicId;
@@ -18,6 +18,9 @@ use crate::cluster::copies::shared::Phase;
 
 /// After this many attempts, a planned failover no longer waits for the link.
 const CATCH_UP_ATTEMPTS: u32 = 3;
+/// A fenced failover is forced after this many attempts, because a topic may have been stopped.
+const FENCED_ATTEMPTS: u32 = 10;
+const FENCE_WAIT: Duration = Duration::from_secs(20);
 /// The time that a broker needs to get the newest metadata when the faults have ended.
 const METADATA_DELAY: Duration = Duration::from_secs(2);
 
@@ -64,7 +67,10 @@ impl Operator {
         let mut attempts = 0;
         self.until(|it| {
             attempts += 1;
-            it.promote(attempts > patient_attempts)
+            match failover == Failover::Fenced && attempts <= FENCED_ATTEMPTS {
+                true => it.promote_fenced(),
+                false => it.promote(attempts > patient_attempts),
+            }
         })?;
         self.shared.count("promotions", 1);
         let mut control = self.shared.control.lock();
@@ -90,6 +96,24 @@ impl Operator {
         let mut cluster = self.connect(Side::West)?;
         self.note(format!("promotes the link, at once: {at_once}"));
         let lacking = admin::promote(&mut cluster, &link_name(Side::West), at_once)?;
+        self.note_promotion(&lacking);
+        Ok(())
+    }
+
+    fn promote_fenced(&mut self) -> Verdict {
+        let (here, source) = (
+            &mut self.connect(Side::West)?,
+            &mut self.connect(Side::East)?,
+        );
+        let (name, all) = (link_name(Side::West), Selection::default());
+        self.note("promotes the link behind a fence");
+        let lacking = admin::promote_fenced(here, source, &name, &all, FENCE_WAIT)?;
+        self.shared.count("fenced promotions", 1);
+        self.note_promotion(&lacking);
+        Ok(())
+    }
+
+    fn note_promotion(&self, lacking: &Lacking) {
         for topic in &self.shared.scenario.topics {
             for progress in lacking.partitions.iter().filter(|it| it.at.0 == topic.name) {
                 let place = (topic.name, progress.at.1);
@@ -101,7 +125,6 @@ impl Operator {
             }
         }
         self.note(format!("the link is promoted: {:?}", lacking.notes));
-        Ok(())
     }
 
     fn ids_in_east(&mut self) -> Verdict<BTreeMap<&'static str, Option<TopicId>>> {

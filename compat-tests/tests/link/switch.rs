@@ -1,0 +1,192 @@
+//! Tests the fenced promotion, the promotion of some topics, the watch of the source, and the return.
+
+use rdkafka::{Offset, TopicPartitionList};
+
+use super::*;
+
+const LONG_VALUE: &str = "longer-than-a-marker";
+
+fn committed_records(at: &str, topic: &str) -> Result<Vec<client::Record>> {
+    client::read_to_end(at, topic, 0, &[("fetch.wait.max.ms", "10")])
+}
+
+fn assert_same_log(a: &str, b: &str, topic: &str) -> Result<()> {
+    assert_eq!(committed_records(a, topic)?, committed_records(b, topic)?);
+    let end = |at| client::watermarks(at, topic, 0).map(|marks| marks.1);
+    assert_eq!(end(a)?, end(b)?, "{topic}");
+    Ok(())
+}
+
+fn commit(at: &str, group: &str, topic: &str, offset: i64) -> Result<()> {
+    let consumer = client::consumer(at, &[("group.id", group)])?;
+    let mut offsets = TopicPartitionList::new();
+    offsets.add_partition_offset(topic, 0, Offset::Offset(offset))?;
+    eventually(|| Ok(consumer.commit(&offsets, CommitMode::Sync)?))
+}
+
+fn is_writable(at: &str, topic: &str) -> Result<bool> {
+    let line = format!("produce {topic} {LONG_VALUE} --key k");
+    Ok(attempt(at, &line)?.status.success())
+}
+
+/// Runs a command in another thread, and commits the transaction once `ready` has returned.
+fn commit_during(
+    at: &str,
+    line: &str,
+    open: &BaseProducer,
+    ready: impl Fn() -> Result<()>,
+) -> Result<()> {
+    std::thread::scope(|scope| {
+        let command = scope.spawn(|| ottla(at, line));
+        ready()?;
+        open.commit_transaction(TIMEOUT)?;
+        command
+            .join()
+            .expect("the command does not panic")
+            .map(drop)
+    })
+}
+
+#[test]
+fn topics_move_from_apache_kafka_behind_a_fence_and_return_with_their_offsets() -> Result<()> {
+    require!(JAVA);
+    let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let properties = [
+        ("authorizer.class.name", authorizer),
+        ("allow.everyone.if.no.acl.found", "true"),
+        ("offsets.topic.num.partitions", "1"),
+        ("transaction.state.log.num.partitions", "1"),
+    ];
+    let kafka = Broker::start_apache_kafka(&properties.map(|(k, v)| (k.into(), v.into())))?;
+    let ours = Broker::start_ours(|it| quick(it).with("log.cleaner.backoff.ms", 100))?;
+    let (a, b) = (kafka.bootstrap(), ours.bootstrap());
+    client::create_topic(a, "deals", 1, &[("max.message.bytes", "500000")])?;
+    client::create_topic(a, "state", 1, &[("cleanup.policy", "compact")])?;
+    ottla(
+        a,
+        "topic create open -p 1; acl create ANONYMOUS all --topic deals",
+    )?;
+    client::change(a, "state", 0, "kept=1 deleted=1")?;
+    let open = transactions(a, "deals")?;
+    ottla(b, &format!("link create l --from {a} --topics .*"))?;
+
+    let plan = ottla(b, "link promote l --fence")?;
+    assert_eq!(plan.matches("DENY").count(), 1, "{plan}");
+    assert!(is_writable(a, "deals")?, "a plan changes nothing");
+    refused(b, "link promote l --fence --yes --wait 1s", "E2031")?;
+    assert!(is_writable(a, "deals")? && is_writable(a, "open")?);
+    assert!(!is_writable(b, "deals")?);
+
+    let is_fenced = || soon_says(a, "acl list", "DENY");
+    commit_during(
+        b,
+        "link promote l --fence --yes --topics deals",
+        &open,
+        is_fenced,
+    )?;
+    assert_same_log(a, b, "deals")?;
+    assert!(values(b, "deals")?.starts_with("committed open"));
+    assert!(!is_writable(a, "deals")? && is_writable(b, "deals")?);
+    assert!(is_writable(a, "open")? && !is_writable(b, "open")?);
+    ottla(
+        b,
+        "link promote l --fence --yes; link promote l --fence --yes",
+    )?;
+    assert_same_log(a, b, "open")?;
+    assert!(!is_writable(a, "open")? && is_writable(b, "open")?);
+    // A consumer that has not moved yet goes on at the source.
+    commit(a, "billing", "deals", 2)?;
+    soon_at(b, "billing", "deals", 2)?;
+    soon_has_problems(b, &[])?;
+
+    let quickly = "--set delete.retention.ms=0 --set segment.ms=1 --set max.compaction.lag.ms=1";
+    ottla(
+        b,
+        &format!("topic config state {quickly}; topic create later -p 2"),
+    )?;
+    client::change(b, "state", 0, "deleted")?;
+    eventually(|| {
+        client::change(b, "state", 0, "kept=2")?;
+        let records = committed_records(b, "state")?;
+        let has_key = |it: &client::Record| it.key.as_deref() == Some(b"deleted");
+        ensure!(!records.iter().any(has_key), "the tombstone is still there");
+        Ok(())
+    })?;
+    client::change(b, "later", 0, "a=1")?;
+    let open = transactions(b, "deals")?;
+    commit(b, "billing", "deals", 9)?;
+    let is_frozen = || soon_says(b, "topic config deals", "+returned");
+    commit_during(
+        b,
+        "link return l --yes --topics deals|state|later",
+        &open,
+        is_frozen,
+    )?;
+    assert_same_log(a, b, "deals")?;
+    assert_same_log(a, b, "later")?;
+    assert!(values(a, "deals")?.ends_with("committed open"));
+    let last_of = |key: &[u8]| -> Result<Option<Vec<u8>>> {
+        let mut records = committed_records(a, "state")?.into_iter();
+        let last = records.rfind(|it| it.key.as_deref() == Some(key));
+        Ok(last.and_then(|it| it.value))
+    };
+    assert_eq!(last_of(b"deleted")?, None);
+    assert_eq!(last_of(b"kept")?, Some(b"2".to_vec()));
+    soon_at(a, "billing", "deals", 9)?;
+    soon_says(a, "topic config deals -o json", "500000")?;
+    assert!(is_writable(a, "deals")? && !is_writable(b, "deals")?);
+    an_ordinary_user_fills_gaps_with_transactions(a, b)
+}
+
+fn an_ordinary_user_fills_gaps_with_transactions(a: &str, b: &str) -> Result<()> {
+    // The first ACL on the cluster takes away the right to write markers directly.
+    ottla(a, "acl create ANONYMOUS describe --cluster")?;
+    eventually(|| refused(a, "acl create ANONYMOUS read --topic none", "AUTHORIZATION"))?;
+    let records = vec![client::value_record(LONG_VALUE.as_bytes()); 50];
+    client::produce(b, "open", 0, &records, &[])?;
+    ottla(b, "topic trim open --before 50 --yes")?;
+    transactions(b, "open")?.abort_transaction(TIMEOUT)?;
+    ottla(b, "link return l --yes --fillers")?;
+    let mut theirs = committed_records(a, "open")?;
+    theirs.retain(|it| it.offset >= 50);
+    assert_eq!(theirs, committed_records(b, "open")?);
+    let all = client::read_to_end(a, "open", 0, &[("isolation.level", "read_uncommitted")])?;
+    let mut keys = all.iter().filter_map(|it| it.key.as_ref());
+    assert!(keys.any(|key| key.starts_with(b"ottla-filler-")));
+    soon_has_problems(b, &[]).map(drop)
+}
+
+#[test]
+fn a_write_at_the_source_after_the_promotion_is_reported_and_prevents_the_return() -> Result<()> {
+    let (source, copy) = (Broker::start_ours(quick)?, Broker::start_ours(quick)?);
+    let (a, b) = (source.bootstrap(), copy.bootstrap());
+    ottla(a, "topic create orders other -p 1; produce orders a b")?;
+    ottla(b, &format!("link create l --from {a} --topics .*"))?;
+    refused(b, "link return l --yes", "no promoted topic")?;
+    refused(
+        b,
+        "link promote l --topics order",
+        "must match the whole name",
+    )?;
+    ottla(b, "link promote l --topics orders; produce orders here")?;
+    ottla(a, "produce other followed")?;
+    soon_equal(a, b, "other")?;
+    soon_has_problems(b, &[])?;
+
+    ottla(a, "produce orders forgotten")?;
+    let report = soon_has_problems(b, &["failing"])?;
+    assert!(report.contains("orders"), "{report}");
+    soon_says(b, "link status l", "offsets 2 to 2")?;
+    refused(b, "link return l --yes", "E2030")?;
+    assert_eq!(values(a, "orders")?, "a b forgotten");
+    assert!(is_writable(b, "orders")?);
+
+    ottla(a, "topic delete orders --yes")?;
+    ottla(b, "link return l --yes; link return l --yes")?;
+    assert_same_log(a, b, "orders")?;
+    assert!(!is_writable(b, "orders")?);
+    soon_has_problems(b, &[])?;
+    ottla(b, "link promote l+returned --now")?;
+    assert!(is_writable(b, "orders")?);
+    Ok(())
+}
