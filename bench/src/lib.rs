@@ -21,6 +21,7 @@ mod groups;
 mod http;
 pub mod instructions;
 mod member;
+mod moving;
 pub mod options;
 mod paced;
 mod page;

@@ -21,8 +21,8 @@ use crate::runner::Run;
 use crate::target::{Durability, Target};
 use crate::volume::FileSystem::{Ext4, Xfs};
 use crate::{
-    backup, compaction, fleet, groups, http, queue, requests, restore, scale, scaling, schemas,
-    state, tables, tier, tls, undo, views,
+    backup, compaction, fleet, groups, http, moving, queue, requests, restore, scale, scaling,
+    schemas, state, tables, tier, tls, undo, views,
 };
 use Group::{Disks, Equal, Features, Floors, Headline, Queues};
 use Limit::{AtLeast, AtMost};
@@ -276,6 +276,7 @@ const PARTS: &[Part] = &[
     part(Features, "http", Starts(http::measure)),
     part(Features, "schemas", Starts(schemas::measure)),
     part(Features, "backup", Starts(backup::measure)),
+    part(Features, "move", Starts(moving::measure)),
     part(Features, "restore", Starts(restore::measure)),
     part(Features, "tier", Starts(tier::measure)),
     part(Features, "requests", Starts(requests::measure)),

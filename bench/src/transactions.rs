@@ -25,7 +25,7 @@ use crate::{replay, stored};
 
 /// One in this many transactions is aborted in the topic that is read.
 const ABORT_EVERY: usize = 10;
-const PARTITIONS: i32 = 3;
+pub(crate) const PARTITIONS: i32 = 3;
 const RECORDS: i32 = 10;
 const PRODUCE_VERSION: i16 = 12;
 const END_VERSION: i16 = 5;
@@ -173,6 +173,11 @@ pub(crate) fn measure(
         row(&name, value);
     }
     Ok(())
+}
+
+/// Writes this many transactions with one producer, and aborts a tenth of them.
+pub(crate) fn write(bootstrap: &str, topic: &str, transactions: usize) -> Result<()> {
+    write_with_aborts(&mut [Producer::start(bootstrap)?], topic, transactions).map(drop)
 }
 
 fn write_with_aborts(

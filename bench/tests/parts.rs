@@ -90,3 +90,12 @@ fn cold_records_are_read_while_new_ones_are_uploaded() {
     assert!(figure("cold read: downloaded, % of the records") >= 100.0);
     assert!(figure("tiering: uploaded, MB") > 0.4);
 }
+
+#[test]
+fn topics_move_from_apache_kafka_and_return() {
+    require!(JAVA, MIRROR_MAKER);
+    let figure = figures("move", 0.02);
+    assert!(figure("a link catches up, times that rate") > 0.0);
+    assert!(figure("no writes, large topic, s") > 0.0);
+    assert!(figure("return, transactions/s") > 0.0);
+}
