@@ -22,7 +22,7 @@ jobs:
         include:
           - parts: basic libraries inventory
           - parts: lint
-          - parts: sim clients conformance helm
+          - parts: sim clients conformance helm move
           - parts: cli copies system bench
     uses: ./.github/workflows/parts.yml
     with:

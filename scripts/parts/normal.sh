@@ -9,6 +9,7 @@ sim          seeded simulations of clusters, and mutated inputs for the parsers
 cli          the command line, the manual, HTTP, the console, the packages
 clients      clients in five languages, and the tools of Apache Kafka
 copies       backups, tiers, links, tables
+move         the drill that moves from Apache Kafka and back
 system       kills, power cuts, hung disks, limits, data of earlier releases
 bench        the instruction guard, and the programs of the benchmarks
 conformance  a selection of the tests of Apache Kafka
@@ -31,6 +32,7 @@ install_packages() {
                 protoc python xz
             ;;
         copies) scripts/setup curl java kill make openssl python xz ;;
+        move) scripts/setup java make openssl python ;;
         system) scripts/setup curl faketime ip jq kcat kill make mkfs.ext4 strace xz ;;
         bench) scripts/setup curl java kill make strace valgrind ;;
         conformance) scripts/setup ip java kerberos make python ;;
@@ -206,6 +208,7 @@ run_parts() {
             lint) lints ;;
             libraries) library_tests run_tests ;;
             conformance) with_test_build check conformance scripts/conformance --quick ;;
+            move) with_test_build check move scripts/recipes move ;;
             helm) with_test_build check helm scripts/helm-check "$CARGO_TARGET_DIR/ci/ottla" ;;
             inventory) check inventory with python3 "the inventory of tests" inventory ;;
             *) filter="$(filter_of "$part")" && union+=" | ($filter)" name+=",$part" ;;
