@@ -327,7 +327,8 @@ fn topics_settings_starts_positions_and_schemas_are_followed() -> Result<()> {
     refused(b, &create("l", b), "is this cluster")?;
     refused(b, &create("a:b", a), "letters, digits")?;
     ottla(b, &create("l", a))?;
-    refused(b, &create("l", a), "exists already")?;
+    ottla(b, &create("l", a))?;
+    refused(b, &(create("l", a) + "|more"), "exists already")?;
     refused(b, &create("second", a), "belongs to link")?;
     refused(a, &create("circle", b), "promote it in the source cluster")?;
     refused(b, "produce orders x", "link")?;

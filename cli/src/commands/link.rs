@@ -200,7 +200,6 @@ fn create(args: &CreateArgs, here: &mut Cluster, client: &ClientArgs) -> Outcome
         ..Link::default()
     };
     let source = &mut Cluster::connect(options_of(&link, client.timeout)?)?;
-    // The users come first, because the command cannot be repeated once the link exists.
     if let Some(dir) = &args.users_from {
         link.matcher().map(drop)?;
         import_users(dir, source, here)?;

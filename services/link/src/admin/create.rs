@@ -11,11 +11,12 @@ use super::failback::{ClusterPair, Existing};
 use super::status::{Status, fresh_round, status};
 use super::{require_moves, stored, supports_moves};
 use crate::access;
-use crate::definition::{Keys, Link, link_of, mark, unproven_mark};
+use crate::definition::{Keys, Link, State, link_of, mark, unproven_mark};
 use crate::layout::Layout;
 
 /// Creates a link. With `set_aside`, a topic that is not a prefix of the source's topic loses its
-/// diverging records to another topic.
+/// diverging records to another topic. If the same link exists, this finishes what an interrupted
+/// command has left undone.
 pub fn create(
     here: &mut Cluster,
     source: &mut Cluster,
@@ -23,7 +24,8 @@ pub fn create(
     set_aside: bool,
 ) -> Outcome<Status> {
     let name = &link.name.clone();
-    if stored::names(here)?.contains(name) {
+    let is_repeated = stored::names(here)?.contains(name);
+    if is_repeated && (set_aside || !is_unchanged(&stored::existing(here, name)?, &link)) {
         let what = format!("link \"{name}\" exists already");
         return Err(Error::new(Reason::LinkExists, ErrorKind::Conflict, what));
     }
@@ -58,6 +60,14 @@ pub fn create(
     };
     let existing = examine(&mut clusters, &link, set_aside)?;
     refuse_diverged(&mut clusters, &link, &existing, set_aside)?;
+    if is_repeated {
+        clusters.here.log_notice(&format!(
+            "link \"{name}\" exists already, and keeps its client properties; `ottla link alter` \
+             changes them"
+        ));
+        begin(&mut clusters, &link, &existing, false)?;
+        return status(here, name);
+    }
     // A topic that would lose its tier is refused before anything has changed.
     for topic in existing.iter().filter(|it| !it.objections.is_empty()) {
         clusters.keeps(topic)?;
@@ -81,6 +91,16 @@ pub fn create(
         await_copy(here, name, topic)?;
     }
     status(here, name)
+}
+
+/// Whether a stored link is what creating `wanted` leaves. Client properties cannot be read back.
+fn is_unchanged(stored: &Link, wanted: &Link) -> bool {
+    (&stored.from, &stored.topics, &stored.exclude)
+        == (&wanted.from, &wanted.topics, &wanted.exclude)
+        && (stored.copies_acls, stored.copies_quotas) == (wanted.copies_acls, wanted.copies_quotas)
+        && stored.state == State::Following
+        && stored.fences.is_empty()
+        && stored.promoted.is_empty()
 }
 
 /// Fails if the link is asked for ACLs or quotas that it could not copy.
@@ -211,6 +231,7 @@ fn examine(clusters: &mut ClusterPair<'_>, link: &Link, set_aside: bool) -> Outc
         let is_copy = marks.get(&name) == Some(&mark(&link.name, id));
         let why = match marks.get(&name) {
             Some(mark) if !is_orphan(mark) => match link_of(mark) {
+                Some(own) if own == link.name => continue,
                 Some(other) => format!("it belongs to link \"{other}\""),
                 None => format!("it is being written by {mark}"),
             },
