@@ -202,8 +202,8 @@ class Drill:
     def link(self) -> None:
         answers = iter(range(1_000_000))
         self.kill_command("ottla link check --from", lambda: next(answers) > 15)
-        # Exit code 8 means that the command has listed something.
-        self.finish_command(self.start_command("ottla link check --from"), (0, 8))
+        # The exit codes 7 and 8 mean that the command has listed something.
+        self.finish_command(self.start_command("ottla link check --from"), (0, 7, 8))
         metadata = "__cluster_metadata-0"
         (self.folder / "kraft-copy").mkdir()
         shutil.copytree(
