@@ -1507,12 +1507,13 @@ mod long {
         a_restore_may_end_inside_a_batch(a, b, &vault.to_string())
     }
 
+    /// Among transactions, a batch that is not late gets no append time, so its timestamps count.
     fn a_restore_may_end_inside_a_batch(a: &str, b: &str, vault: &str) -> Result<()> {
         let producer: BaseProducer = client::config(a, &[("linger.ms", "1000")]).create()?;
-        let now_ms = std::time::UNIX_EPOCH.elapsed()?.as_millis() as i64;
-        for (key, time_ms) in [("early", now_ms), ("late", now_ms + 100)] {
+        let soon_ms = std::time::UNIX_EPOCH.elapsed()?.as_millis() as i64 + 5_000;
+        for (key, time_ms) in [("early", soon_ms), ("late", soon_ms + 100)] {
             let record = BaseRecord::to("accounts")
-                .partition(2)
+                .partition(0)
                 .key(key)
                 .payload(key);
             producer
@@ -1522,7 +1523,7 @@ mod long {
         producer.flush(TIMEOUT)?;
         soon_says(
             b,
-            &format!("state get accounts late --at {}", now_ms + 200),
+            &format!("state get accounts late --at {}", soon_ms + 200),
             "PARTITION",
         )?;
         ottla(b, &format!("backup create {vault}"))?;
@@ -1530,10 +1531,11 @@ mod long {
             b,
             &format!(
                 "backup restore {vault} --rename accounts=then --at {}",
-                now_ms + 50
+                soon_ms + 50
             ),
         )?;
-        assert_eq!(ottla(b, "consume then -p 2 -e")?, "early\n");
+        let restored = ottla(b, "consume then -p 0 -e")?;
+        assert!(restored.ends_with("-20\nearly\n"), "{restored}");
         Ok(())
     }
 }
