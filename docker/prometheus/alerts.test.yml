@@ -109,7 +109,7 @@ tests:
       - { series: 'ottla_health_problems{problem="store_not_configured"}', values: 0x20 1x40 }
       - { series: 'ottla_health_problems{problem="holds_unreleased"}', values: 0x20 1x40 }
       - { series: 'ottla_health_problems{problem="holds_unserved"}', values: 0x20 1x40 }
-      - { series: 'ottla_health_problems{problem="copies_unfilled"}', values: 1x60 }
+      - { series: 'ottla_health_problems{problem="copies_unfilled"}', values: 0x20 1x40 }
       - { series: 'ottla_health_problems{problem="link_paused"}', values: 1x60 }
       - { series: 'ottla_health_problems{problem="losses_acknowledged"}', values: 1x60 }
     promql_expr_test:
