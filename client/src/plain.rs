@@ -252,7 +252,7 @@ fn producing_to((topic, partition): &At) -> String {
     format!("producing to \"{topic}\" partition {partition}")
 }
 
-/// Returns the error for a log that ends at `found`, although this writer has left it at `expected`.
+/// Returns the error for a log that this writer has left at `expected`, and that ends at `found`.
 pub fn other_writer((topic, partition): &At, expected: i64, found: i64) -> Error {
     let what = format!("another producer has written to \"{topic}\" partition {partition}");
     Error::new(Reason::LogMoved, ErrorKind::Conflict, what).why(format!(

@@ -1,4 +1,4 @@
-//! Tests the fenced promotion, the promotion of some topics, the watch of the source, and the return.
+//! Tests promotions behind a fence and of some topics, the watch of the source, and the return.
 
 use rdkafka::{Offset, TopicPartitionList};
 
@@ -50,14 +50,33 @@ fn commit_during(
 #[test]
 fn topics_move_from_apache_kafka_behind_a_fence_and_return_with_their_offsets() -> Result<()> {
     require!(JAVA);
-    let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let folder = tempfile::tempdir()?;
+    let settings = Settings::new(folder.path())?;
+    let secured = format!("127.0.0.1:{}", free_port()?);
+    let public = format!("PLAINTEXT://127.0.0.1:{},SASL://{secured}", settings.port);
+    let login = "org.apache.kafka.common.security.plain.PlainLoginModule required user_op=secret;";
     let properties = [
-        ("authorizer.class.name", authorizer),
+        (
+            "authorizer.class.name",
+            "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        ),
         ("allow.everyone.if.no.acl.found", "true"),
+        (
+            "listeners",
+            &format!("{public},CONTROLLER://127.0.0.1:{}", settings.http_port),
+        ),
+        ("advertised.listeners", &public),
+        (
+            "listener.security.protocol.map",
+            "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL:SASL_PLAINTEXT",
+        ),
+        ("sasl.enabled.mechanisms", "PLAIN"),
+        ("listener.name.sasl.plain.sasl.jaas.config", login),
         ("offsets.topic.num.partitions", "1"),
         ("transaction.state.log.num.partitions", "1"),
     ];
-    let kafka = Broker::start_apache_kafka(&properties.map(|(k, v)| (k.into(), v.into())))?;
+    let properties = properties.map(|(key, value)| (key.into(), value.into()));
+    let kafka = Broker::start_apache_kafka_in(settings, &properties)?;
     let ours = Broker::start_ours(|it| quick(it).with("log.cleaner.backoff.ms", 100))?;
     let (a, b) = (kafka.bootstrap(), ours.bootstrap());
     client::create_topic(a, "deals", 1, &[("max.message.bytes", "500000")])?;
@@ -135,18 +154,26 @@ fn topics_move_from_apache_kafka_behind_a_fence_and_return_with_their_offsets() 
     soon_at(a, "billing", "deals", 9)?;
     soon_says(a, "topic config deals -o json", "500000")?;
     assert!(is_writable(a, "deals")? && !is_writable(b, "deals")?);
-    an_ordinary_user_fills_gaps_with_transactions(a, b)
+    an_ordinary_user_fills_gaps_with_transactions(a, b, &secured)
 }
 
-fn an_ordinary_user_fills_gaps_with_transactions(a: &str, b: &str) -> Result<()> {
-    // The first ACL on the cluster takes away the right to write markers directly.
-    ottla(a, "acl create ANONYMOUS describe --cluster")?;
-    eventually(|| refused(a, "acl create ANONYMOUS read --topic none", "AUTHORIZATION"))?;
+fn an_ordinary_user_fills_gaps_with_transactions(a: &str, b: &str, secured: &str) -> Result<()> {
+    // The first ACL on the cluster takes the right to write markers directly from all other users.
+    ottla(a, "acl create ANONYMOUS all --cluster")?;
+    let login = "security.protocol=SASL_PLAINTEXT sasl.mechanism=PLAIN sasl.username=op \
+                 sasl.password=secret";
+    let login = String::from_iter(
+        login
+            .split(' ')
+            .map(|it| format!(" --source-property {it}")),
+    );
+    ottla(b, &format!("link alter l --from {secured}{login}"))?;
     let records = vec![client::value_record(LONG_VALUE.as_bytes()); 50];
     client::produce(b, "open", 0, &records, &[])?;
     ottla(b, "topic trim open --before 50 --yes")?;
     transactions(b, "open")?.abort_transaction(TIMEOUT)?;
-    ottla(b, "link return l --yes --fillers")?;
+    ottla(b, &format!("link return l --yes --fillers{login}"))?;
+    soon_says(a, "transaction list", "ottla-return-l")?;
     let mut theirs = committed_records(a, "open")?;
     theirs.retain(|it| it.offset >= 50);
     assert_eq!(theirs, committed_records(b, "open")?);

@@ -1,9 +1,9 @@
 //! OffsetForLeaderEpoch: returns the end offset of a leader epoch, so that a client can detect
 //! whether the log was truncated below its position.
 //!
-//! A consumer that comes from the source of a copy names one of the source's epochs. By Kafka's rule
-//! that epoch would end at the log start offset, and the consumer would read everything again. It
-//! is therefore told that the epoch ends with the copied records.
+//! A consumer that comes from the source of a copy names one of the source's epochs. By Kafka's
+//! rule that epoch would end at the log start offset, and the consumer would read everything again.
+//! It is therefore told that the epoch ends with the copied records.
 
 use std::sync::Arc;
 

@@ -284,7 +284,8 @@ fn check_complete(args: &UndoArgs, report: &Report) -> Outcome {
     } else if report.remaining > 0 {
         (
             format!("it has left {}", counted(report.remaining, "key")),
-            "run it again for busy keys and open transactions, and without --live for scattered keys",
+            "run it again for busy keys and open transactions, and without --live for scattered \
+             keys",
         )
     } else if !report.concurrent.is_empty() {
         (

@@ -183,8 +183,8 @@ fn refuse_diverged(
     for topic in existing.iter().filter(|it| !it.objections.is_empty()) {
         objections.extend(clusters.forecast(topic)?);
     }
-    let hint = "leave the topic out with --exclude, or add --set-aside to move the records that are \
-        only here to another topic; a truncated topic keeps those that cannot be compared";
+    let hint = "leave the topic out with --exclude, or add --set-aside to move the records that \
+        are only here to another topic; a truncated topic keeps those that cannot be compared";
     let what = "topics in this cluster have the same names as the source's, but different records";
     let error = Error::new(Reason::LinkTopicDiverged, ErrorKind::Conflict, what);
     Err(error.why(objections.join("\n")).hint(hint))

@@ -41,7 +41,7 @@ pub(super) fn recorded<'a>(link: &Link, topics: impl IntoIterator<Item = &'a Str
     topics.into_iter().filter_map(of_topic).collect()
 }
 
-/// Returns the fence for each topic: both kinds, as far as they are safe and this user may set them.
+/// Returns the fence for each topic: both parts, as far as they are safe and this user may.
 pub(super) fn choose(
     source: &mut Cluster,
     link: &Link,

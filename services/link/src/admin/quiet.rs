@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ottla_client::cluster::Cluster;
-use ottla_client::cluster::offsets::At;
+use ottla_client::cluster::offsets::{At, Found};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::plain::log_ends;
 use ottla_client::transactions;
@@ -13,7 +13,7 @@ use ottla_protocol::messages::{ListTransactionsRequest, Request as _};
 
 pub(super) type Ends = BTreeMap<At, i64>;
 
-/// The time for which the logs must stand still. It covers the appends that a leader had accepted
+/// The time in which no record may arrive. It covers the appends that a leader had accepted
 /// before it learned of the change.
 const INTERVAL: Duration = Duration::from_millis(150);
 /// The time after which the user is told what the command waits for.
@@ -21,8 +21,8 @@ const NOTICE_AFTER: Duration = Duration::from_secs(3);
 const OPEN_STATES: [&str; 3] = ["Ongoing", "PrepareCommit", "PrepareAbort"];
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
-/// Returns the end offsets once no transaction is open in the topics, all of their records are
-/// replicated, and nothing more arrives. Fails after `wait`.
+/// Returns the end offsets once the transactions in the topics have ended, all of their records are
+/// replicated, and no more arrive. Fails after `wait`.
 pub(super) fn ends(
     cluster: &mut Cluster,
     topics: &BTreeSet<String>,
@@ -30,15 +30,12 @@ pub(super) fn ends(
 ) -> Outcome<Ends> {
     let began = now();
     let mut last = None;
-    let mut ending = None;
+    let mut awaited = None;
     let mut has_told = false;
     loop {
-        let (ends, cause) = match sample(cluster, topics, &mut ending) {
-            Ok((ends, None)) if last.as_ref() == Some(&ends) => return Ok(ends),
-            Ok((ends, cause)) => {
-                let cause = cause.or_else(|| growth(last.as_ref()?, &ends));
-                (Some(ends), cause)
-            }
+        let (ends, cause) = match sample(cluster, topics, &mut awaited, last.as_ref()) {
+            Ok((ends, None)) if last.is_some() => return Ok(ends),
+            Ok((ends, cause)) => (Some(ends), cause),
             Err(error) if error.is_retriable() => (None, Some(error.summary())),
             Err(error) => return Err(error),
         };
@@ -60,54 +57,75 @@ pub(super) fn ends(
     }
 }
 
-/// Returns the log end offsets, and why they are not final, if that is known.
+/// Returns the log end offsets, and why they are not final, if they are not. The first call notes
+/// the transactions that are `awaited`. Later ones can add no records, and a producer that keeps
+/// trying would always have one.
 fn sample(
     cluster: &mut Cluster,
     topics: &BTreeSet<String>,
-    ending: &mut Option<BTreeSet<String>>,
+    awaited: &mut Option<Vec<Open>>,
+    last: Option<&Ends>,
 ) -> Outcome<(Ends, Option<String>)> {
-    let open = open_transactions(cluster)?;
-    let mut concerned = open.iter().filter(|it| !it.topics.is_disjoint(topics));
-    let concerned = concerned.next().map(|it| it.id.clone());
-    // The markers in the topics may be written before the one that commits a group's offsets. The
-    // transactions that are ending are noted once, because a busy cluster always has some.
-    let commits = open
-        .iter()
-        .filter(|it| it.is_ending && it.topics.contains(OFFSETS_TOPIC));
-    let commits = BTreeSet::from_iter(commits.map(|it| it.id.clone()));
-    match ending {
-        _ if concerned.is_some() => *ending = None,
-        Some(noted) => noted.retain(|id| commits.contains(id)),
-        None => *ending = Some(commits),
-    }
-    let id = concerned.or_else(|| ending.as_ref()?.first().cloned());
-    let ends = log_ends(cluster, topics)?;
-    let unstable = ends.iter().find(|(_, end)| end.stable < end.log);
-    let cause = id
-        .map(|id| format!("the transaction of \"{id:.200}\" is open"))
-        .or_else(|| {
-            unstable.map(|((topic, partition), end)| {
-            format!(
-                "{topic}-{partition} has an open transaction, or records that are not replicated, \
-                 from offset {} on",
-                end.stable
-            )
-        })
-        });
-    Ok((
-        ends.into_iter().map(|(at, end)| (at, end.log)).collect(),
-        cause,
-    ))
+    let mut open = match awaited {
+        Some(awaited) if awaited.is_empty() => Vec::new(),
+        _ => open_transactions(cluster)?,
+    };
+    open.retain(|it| match awaited {
+        Some(awaited) => awaited
+            .iter()
+            .any(|one| (&one.id, one.began_ms) == (&it.id, it.began_ms)),
+        // The markers in the topics may be written before the one that commits a group's offsets.
+        None => !it.topics.is_disjoint(topics) || it.is_ending && it.topics.contains(OFFSETS_TOPIC),
+    });
+    let open = awaited.insert(open);
+    let found = log_ends(cluster, topics)?;
+    let ends = Ends::from_iter(found.iter().map(|(at, end)| (at.clone(), end.log)));
+    let unstable = found.iter().find(|(_, end)| end.stable < end.log);
+    let cause = match (open.first(), unstable, last) {
+        (Some(one), ..) => Some(format!("the transaction of \"{:.200}\" is open", one.id)),
+        (_, Some(((topic, partition), end)), _) => Some(format!(
+            "{topic}-{partition} has an open transaction, or records that are not replicated, from \
+             offset {} on",
+            end.stable
+        )),
+        (.., Some(last)) => later_write(cluster, last, &ends)?,
+        _ => None,
+    };
+    Ok((ends, cause))
 }
 
-fn growth(before: &Ends, after: &Ends) -> Option<String> {
-    let mut all = after.iter();
-    let ((topic, partition), _) = all.find(|(at, end)| before.get(*at) != Some(end))?;
-    Some(format!("a producer still writes to {topic}-{partition}"))
+/// Names a partition that may have a record between the two offsets. Markers do not count.
+pub(super) fn later_write(
+    cluster: &mut Cluster,
+    from: &Ends,
+    to: &Ends,
+) -> Outcome<Option<String>> {
+    let start_of = |at: &At| (at.clone(), from.get(at).copied().unwrap_or(0));
+    let mut left = Ends::from_iter(to.keys().map(start_of));
+    loop {
+        left.retain(|at, next| *next < to[at]);
+        if left.is_empty() {
+            return Ok(None);
+        }
+        let leaders = cluster.leaders(&left.keys().map(|at| at.0.clone()).collect())?;
+        let found = cluster.first_records(&leaders, &left)?;
+        for (at, next) in &mut left {
+            match found.get(at) {
+                Some(Found::NoneBefore(further)) if further > next => *next = *further,
+                _ => {
+                    return Ok(Some(format!(
+                        "a producer still writes to {}-{}",
+                        at.0, at.1
+                    )));
+                }
+            }
+        }
+    }
 }
 
 pub(super) struct Open {
     pub(super) id: String,
+    began_ms: i64,
     is_ending: bool,
     /// The topics that are still to get a marker, even if they have no record of the transaction.
     topics: BTreeSet<String>,
@@ -129,6 +147,7 @@ pub(super) fn open_transactions(cluster: &mut Cluster) -> Outcome<Vec<Open>> {
             let topics = described.topics.iter().map(|it| it.topic.0.to_string());
             open.push(Open {
                 id,
+                began_ms: described.transaction_start_time_ms,
                 is_ending: state != OPEN_STATES[0],
                 topics: topics.collect(),
             });

@@ -32,7 +32,7 @@ impl Check<'_> {
         match read(self.source) {
             Err(error) if error.kind == ErrorKind::AccessDenied => {
                 let text = format!(
-                    "the source's {what} cannot be seen: the user there lacks {right} on the cluster"
+                    "the source's {what} cannot be seen: the user lacks {right} on that cluster"
                 );
                 self.list.add(Verdict::Unknown, kind, None, &text);
                 Ok(None)
@@ -68,7 +68,7 @@ impl Check<'_> {
             .transpose()?;
         if matches!(ours, Some(None)) {
             let text = format!(
-                "the source has {} ACL(s), but this cluster has no authorizer and allows everything",
+                "the source has {} ACL(s), but this cluster has no authorizer and allows all",
                 theirs.len()
             );
             self.list.add(Verdict::Differs, Kind::Acl, None, &text);

@@ -132,10 +132,14 @@ impl Monitor {
             return None;
         }
         let read_only = self.run.node.copies(&format!("{}{RETURNED}", link.name));
-        let mut records = read_only
-            .iter()
-            .filter_map(|it| Promoted::of(link, &it.name));
-        records.any(|it| !it.is_returned).then_some("the return")
+        let is_unfinished = |topic: &str| {
+            let promoted = Promoted::of(link, topic);
+            promoted.is_some_and(|it| !it.is_returned || link.fences.contains_key(topic))
+        };
+        let mut topics = read_only.iter();
+        topics
+            .any(|it| is_unfinished(&it.name))
+            .then_some("the return")
     }
 
     /// Whether `all` has the outcome of a check for each partition that this broker leads. A

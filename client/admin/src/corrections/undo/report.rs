@@ -211,8 +211,8 @@ impl Tally {
             (0, _) if !self.report.lacks_writes => return Ok(()),
             (0, _) => "writes of the period have been removed together with their keys".to_owned(),
             (count, keys) => format!(
-                "needed records are gone, have unknown writers or leave a sum in doubt, for {count} of the \
-                 keys: {keys}{}",
+                "needed records are gone, have unknown writers or leave a sum in doubt, for \
+                 {count} of the keys: {keys}{}",
                 if count > NAMED_MAX as u64 {
                     ", ..."
                 } else {

@@ -1,5 +1,5 @@
-//! Promotes topics without losing a write: fence the source, wait until its logs stand still, drain,
-//! halt the link, compare the end offsets, and release.
+//! Promotes topics without losing a write: fence the source, wait until no more records arrive
+//! there, drain, halt the link, compare the end offsets, and release.
 //!
 //! A fence is recorded in the link before it is set, so a repeated command finds it. Until the
 //! topics are recorded as promoted, a failure lifts their fences. Afterwards it never does, because
@@ -145,8 +145,8 @@ fn split_groups(
             (read.intersection(topics).next(), read.iter().find(stays))
         {
             warnings.push(format!(
-                "group \"{group:.200}\" reads \"{moves}\", which moves, and \"{stays}\", which stays \
-                 at the source"
+                "group \"{group:.200}\" reads \"{moves}\", which moves, and \"{stays}\", which \
+                 stays at the source"
             ));
         }
     }
@@ -183,15 +183,15 @@ impl Switch<'_> {
             let mut last = halt_to_switch(self.here, name)?;
             // This also covers a topic that the link has begun to copy since.
             topics = self.fence()?;
-            let theirs = log_ends(self.source, &topics)?;
-            let ours = log_ends(self.here, &topics)?;
-            let mut all = theirs.iter();
-            let Some(((topic, partition), _)) =
-                all.find(|(at, end)| ours.get(*at) != Some(end) || ends.get(*at) != Some(&end.log))
-            else {
+            let theirs = log_ends(self.source, &topics)?.into_iter();
+            let theirs = Ends::from_iter(theirs.map(|(at, end)| (at, end.log)));
+            // The groups were copied for `ends`, so a later record needs another round even if the
+            // copy has it.
+            let Some(cause) = quiet::later_write(self.source, &ends, &theirs)? else {
+                let ours = log_ends(self.here, &topics)?;
                 for one in &mut last.partitions {
-                    if let Some(end) = ends.get(&one.at) {
-                        (one.end, one.source_end) = (Some(*end), Some(*end));
+                    if let Some(end) = ours.get(&one.at) {
+                        (one.end, one.source_end) = (Some(end.log), ends.get(&one.at).copied());
                         one.health = Health::Well;
                     }
                 }
@@ -199,8 +199,9 @@ impl Switch<'_> {
             };
             if elapsed(began) >= wait {
                 let what = "the copies do not end where the source's topics do";
-                let error = Error::new(Reason::WritesNotStopped, ErrorKind::Conflict, what);
-                return Err(error.why(format!("a producer still writes to {topic}-{partition}")));
+                return Err(
+                    Error::new(Reason::WritesNotStopped, ErrorKind::Conflict, what).why(cause),
+                );
             }
             stored::change(self.here, name, [state(State::Following)])?;
         }

@@ -318,8 +318,9 @@ fn count_tails(
     }
     if options.has_fillers && longest > 0 {
         plan.notes.push(
-            "long gaps get aborted records with a key that begins with \"ottla-filler-\"; consumers \
-             read them unless they have isolation.level=read_committed, which is not Java's default"
+            "long gaps get aborted records with a key that begins with \"ottla-filler-\"; \
+             consumers read them unless they have isolation.level=read_committed, which is not \
+             Java's default"
                 .to_owned(),
         );
     } else if longest > LONG_GAP_OFFSETS && !may_write_markers(source)? {
