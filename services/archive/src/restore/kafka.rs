@@ -12,6 +12,7 @@ mod plan;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use ottla_client::cluster::committed::NON_MEMBER;
 use ottla_client::cluster::offsets::{At, EARLIEST};
 use ottla_client::cluster::{ClientOptions, Cluster};
 use ottla_client::configuration::{self, Changed, Resource};
@@ -140,9 +141,25 @@ pub(super) fn execute(
     };
     steps::finish(cluster, &without_topics, notify)?;
     if !plan.topics.is_empty() {
-        steps::delete_progress_group(cluster, &progress_group);
+        remove_marks(cluster, &progress_group, plan);
     }
     Ok(())
+}
+
+/// Deletes the progress group, unless an unfinished restore of the same time has its marks there.
+/// The restore is complete by now, so a failure does not matter.
+fn remove_marks(cluster: &mut Cluster, progress_group: &str, plan: &Plan) {
+    let own = BTreeMap::from_iter(plan.topics.iter().map(|it| ((it.name.clone(), 0), 0)));
+    let marks = cluster.committed_with_metadata(progress_group);
+    let is_shared = marks.is_ok_and(|all| {
+        let mut others = all.iter().filter(|(at, _)| !own.contains_key(*at));
+        others.any(|(_, (_, mark))| !mark.is_empty())
+    });
+    if is_shared {
+        cluster.commit(progress_group, NON_MEMBER, &own).ok();
+    } else {
+        steps::delete_progress_group(cluster, progress_group);
+    }
 }
 
 /// Creates the new topics, and gives the existing empty ones their settings.
