@@ -136,6 +136,8 @@ struct Check<'a> {
     theirs: Layout,
     /// Those of them that have a copy.
     copied: BTreeSet<String>,
+    /// What the user may see at the source, if that is known.
+    visibility: Option<Visibility>,
     list: List,
 }
 
@@ -173,6 +175,7 @@ fn run<'a>(
         assessment,
         theirs,
         copied: BTreeSet::new(),
+        visibility: None,
         list: List::default(),
     };
     check.part(Kind::Schemas, "the schemas", Check::schemas);
@@ -223,7 +226,8 @@ impl Check<'_> {
     }
 
     fn visibility(&mut self) -> Outcome {
-        if let Some(right) = Visibility::of(self.source)?.missing_right() {
+        let visibility = self.visibility.insert(Visibility::of(self.source)?);
+        if let Some(right) = visibility.missing_right() {
             let text = format!(
                 "the source may hide topics and groups, which a link does not copy: the user \
                  there lacks {right}"

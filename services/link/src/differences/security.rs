@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_client::cluster::Cluster;
 use ottla_client::error::{ErrorKind, Outcome};
 use ottla_client::users;
+use ottla_client::visibility::Visibility;
 use ottla_protocol::messages::{DescribeUserScramCredentialsRequest, Request as _};
 use ottla_security::credential::ScramMechanism;
 
@@ -23,18 +24,21 @@ fn read_users(cluster: &mut Cluster) -> Outcome<Users> {
 }
 
 impl Check<'_> {
-    /// Reads from the source. Returns `None`, and says why, if the user lacks `right`.
+    fn unseen(&mut self, (kind, what, right): (Kind, &str, &str)) {
+        let text =
+            format!("the source's {what} cannot be seen: the user lacks {right} on that cluster");
+        self.list.add(Verdict::Unknown, kind, None, &text);
+    }
+
+    /// Reads from the source. Returns `None`, and says why, if the user lacks the right.
     fn read_with<T>(
         &mut self,
-        (kind, what, right): (Kind, &str, &str),
+        part: (Kind, &str, &str),
         read: impl FnOnce(&mut Cluster) -> Outcome<T>,
     ) -> Outcome<Option<T>> {
         match read(self.source) {
             Err(error) if error.kind == ErrorKind::AccessDenied => {
-                let text = format!(
-                    "the source's {what} cannot be seen: the user lacks {right} on that cluster"
-                );
-                self.list.add(Verdict::Unknown, kind, None, &text);
+                self.unseen(part);
                 Ok(None)
             }
             read => read.map(Some),
@@ -120,6 +124,11 @@ impl Check<'_> {
         if !self.source.serves(DescribeUserScramCredentialsRequest::KEY) {
             let text = "the source is too old to list its users";
             self.list.add(Verdict::Unknown, Kind::User, None, text);
+            return Ok(());
+        }
+        // Apache Kafka never answers a request for all users that it denies.
+        if self.visibility == Some(Visibility::Unknown) {
+            self.unseen((Kind::User, "users", "DESCRIBE"));
             return Ok(());
         }
         let theirs = self.read_with((Kind::User, "users", "DESCRIBE"), read_users)?;
