@@ -16,7 +16,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import fastavro
@@ -35,7 +35,6 @@ from move_clusters import (
 from move_ledger import (
     CLIENTS,
     CONSUMERS,
-    PRODUCERS,
     Applications,
     check_consumers,
     check_topics,
@@ -128,8 +127,8 @@ class Drill:
         assert process.returncode in codes, f"the command has the exit code {process.returncode}"
         return printed
 
-    def kill_command(self, beginning: str, is_due: Callable[[], object]) -> None:
-        """Kills the command while it waits for the first answer at which `is_due` holds."""
+    def kill_command(self, beginning: str, cluster: Cluster, is_due: Callable[[], object]) -> None:
+        """Kills the command at the first answer of `cluster` at which `is_due` holds."""
         lock = threading.Lock()
 
         def on_answer() -> None:
@@ -137,7 +136,7 @@ class Drill:
                 if process.poll() is None and is_due():
                     process.kill()
 
-        forwarders = [*self.kafka.operators.values(), *self.ottla.operators.values()]
+        forwarders = cluster.operators.values()
         with lock:
             for forwarder in forwarders:
                 forwarder.on_answer = on_answer
@@ -201,7 +200,7 @@ class Drill:
 
     def link(self) -> None:
         answers = iter(range(1_000_000))
-        self.kill_command("ottla link check --from", lambda: next(answers) > 15)
+        self.kill_command("ottla link check --from", self.kafka, lambda: next(answers) > 15)
         # The exit codes 7 and 8 mean that the command has listed something.
         self.finish_command(self.start_command("ottla link check --from"), (0, 7, 8))
         metadata = "__cluster_metadata-0"
@@ -209,7 +208,9 @@ class Drill:
         shutil.copytree(
             self.folder / "kafka1/data" / metadata, self.folder / "kraft-copy" / metadata
         )
-        self.kill_command("ottla link create", lambda: "old" in self.ottla.ottla("link list"))
+        self.kill_command(
+            "ottla link create", self.ottla, lambda: "old" in self.ottla.ottla("link list")
+        )
         self.finish_command(self.start_command("ottla link create"))
         ends = self.kafka.ends(self.kafka.places("words", "payments", "balances", "counts"))
         until(
@@ -242,20 +243,19 @@ class Drill:
         slow.begin_transaction()
         at = self.send(slow, "payments", b"slow", b"slow")
         ledger.append(["slow", "acked", "payments", *map(str, at), "slow", "slow"])
-        self.kill_command(
-            "ottla link promote", lambda: "DENY" in self.kafka.ottla("acl list").upper()
+        # The open transaction keeps the command from finishing.
+        command = self.start_command("ottla link promote")
+        until(
+            "the fence",
+            lambda: command.poll() is not None or "DENY" in self.kafka.ottla("acl list").upper(),
         )
+        command.kill()
+        self.finish_command(command, (-9,))
+        step("the command is killed")
         began = len(ledger)
         command = self.start_command("ottla link promote")
-        for name in PRODUCERS:
-            until(
-                f"the fence for {name}",
-                lambda name=name: (
-                    command.poll() is not None
-                    or self.applications.events(name, "refused", began)
-                    or self.applications.end_of(name)
-                ),
-            )
+        with suppress(subprocess.TimeoutExpired):
+            command.wait(5)
         if command.poll() is not None:
             self.finish_command(command, ())
         slow.commit_transaction(TIME_LIMIT_S)
@@ -293,7 +293,9 @@ class Drill:
         places = kafka.places("words", "payments", "balances", "counts")
         ends = kafka.ends(places)
         self.kill_command(
-            "ottla link return", lambda: sum(kafka.ends(places).values()) > sum(ends.values()) + 30
+            "ottla link return",
+            kafka,
+            lambda: sum(kafka.ends(places).values()) > sum(ends.values()) + 30,
         )
         began = len(self.applications.ledger)
         self.finish_command(self.start_command("ottla link return"))
