@@ -49,7 +49,9 @@ pub fn create(
     link.is_whole = supports_moves(here)?;
     link.created_ms = ottla_platform::wall_ms();
     link.source_cluster_id.clone_from(&theirs.cluster_id);
-    stored::replace(here, name, &link.first_keys(), true)?;
+    if !is_repeated {
+        stored::replace(here, name, &link.first_keys(), true)?;
+    }
     let mut clusters = ClusterPair {
         can_truncate: super::truncate::is_supported(here)?,
         here,
