@@ -33,7 +33,8 @@ class Applications:
         self.started: dict[str, int] = {}
         self.processes: dict[str, subprocess.Popen[str]] = {}
         bootstrap = {"bootstrap.servers": address}
-        java = arguments(bootstrap | java_login(folder, "shop"))
+        impatient = {"metadata.recovery.rebootstrap.trigger.ms": 15_000}
+        java = arguments(bootstrap | impatient | java_login(folder, "shop"))
         self.spawn("java", [*JAVA, "MoveClients", *java])
         librdkafka = arguments(bootstrap | librdkafka_login(folder, "shop"))
         program = str(Path(__file__).with_name("move_clients.py"))
