@@ -461,7 +461,7 @@ fn an_empty_group_changes_between_the_protocols_and_keeps_its_offsets() {
 
 #[test]
 fn a_member_from_another_cluster_rejoins_a_group_that_has_only_offsets() {
-    let mut world = World::new(&[("in", 1)]);
+    let mut world = World::with_standbys(1, 0);
     assert_eq!(world.error(&beat("a", 7)), ErrorCode::GROUP_ID_NOT_FOUND);
     world.commit("", -1, 0).unwrap();
     assert_eq!(world.error(&beat("a", 7)), ErrorCode::UNKNOWN_MEMBER_ID);
