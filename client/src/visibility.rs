@@ -36,7 +36,8 @@ pub enum Visibility {
 
 impl Visibility {
     pub fn of(cluster: &mut Cluster) -> Outcome<Visibility> {
-        if !may_describe_cluster(cluster)? {
+        // If the broker cannot tell, DescribeLogDirs decides.
+        if !may_on_cluster(cluster, Operation::Describe)? {
             return Ok(Visibility::Unknown);
         }
         if !has_authorizer(cluster)? {
@@ -97,16 +98,16 @@ pub fn note_if_partial(cluster: &mut Cluster) -> Outcome {
     Ok(())
 }
 
-/// Asks in a way that the audit log does not record as a denial. A broker that cannot tell counts
-/// as allowing it, and DescribeLogDirs then decides.
-fn may_describe_cluster(cluster: &mut Cluster) -> Outcome<bool> {
+/// Returns whether the user may do `operation` on the cluster, or the broker cannot tell. It asks
+/// in a way that the audit log does not record as a denial.
+pub fn may_on_cluster(cluster: &mut Cluster, operation: Operation) -> Outcome<bool> {
     if !cluster.serves(api::DescribeClusterRequest::KEY) {
         return Ok(true);
     }
     let request =
         api::DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
     let operations = cluster.any(|_| request)?.cluster_authorized_operations;
-    Ok(operations == NOT_REPORTED || operations & (1 << Operation::Describe as i32) != 0)
+    Ok(operations == NOT_REPORTED || operations & (1 << operation as i32) != 0)
 }
 
 fn has_authorizer(cluster: &mut Cluster) -> Outcome<bool> {

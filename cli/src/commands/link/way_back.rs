@@ -77,7 +77,7 @@ fn show_plan(plan: &ReturnPlan, output: OutputFormat) {
         let changes = fence.changes();
         notice!("topic \"{topic}\" is not promoted, so only its fence is lifted: {changes}");
     }
-    if !plan.returned.is_empty() {
+    if plan.topics.is_empty() && !plan.returned.is_empty() {
         let topics = counted(plan.returned.len() as u64, "topic");
         notice!("returned already: {topics}, whose groups can only move forward at the source");
     }

@@ -118,7 +118,7 @@ impl Target {
                         target.filled.insert(topic);
                     }
                 }
-            } else if !matches!(listed.state.as_deref(), Some("Empty" | "Dead")) {
+            } else if listed.has_members() {
                 target.active_groups.insert(listed.group);
             }
         }

@@ -7,8 +7,8 @@ use ottla_client::cluster::{Cluster, accepted};
 use ottla_client::configuration::{self, Resource, SOURCE_TOPIC};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::retry::Backoff;
+use ottla_client::visibility::may_on_cluster;
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::messages::{self as api, Request as _};
 use ottla_security::acl::{Acls, Operation, ResourceType};
 
 use super::stored;
@@ -17,9 +17,6 @@ use crate::layout::Layout;
 use crate::moved::{Fence, MESSAGE_BYTES};
 
 pub(super) type Fences = BTreeMap<String, Fence>;
-
-/// The authorized operations in the response of a broker that does not report them.
-const NOT_REPORTED: i32 = i32::MIN;
 
 /// Fails unless `source` is the link's source. Returns its topics.
 pub(super) fn layout_of(source: &mut Cluster, link: &Link) -> Outcome<Layout> {
@@ -109,13 +106,8 @@ fn cannot_fence(topic: &str, cause: &Error) -> Error {
 /// Returns the source's ACLs, or none if it has no authorizer or this user may not change them.
 fn alterable_acls(source: &mut Cluster) -> Outcome<Acls> {
     let mut all = Acls::default();
-    if source.serves(api::DescribeClusterRequest::KEY) {
-        let request =
-            api::DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
-        let allowed = source.any(|_| request)?.cluster_authorized_operations;
-        if allowed != NOT_REPORTED && allowed & (1 << Operation::Alter as i32) == 0 {
-            return Ok(all);
-        }
+    if !may_on_cluster(source, Operation::Alter)? {
+        return Ok(all);
     }
     match acls::describe(source) {
         Ok(listed) => listed.into_iter().for_each(|acl| all.insert(acl)),

@@ -84,10 +84,9 @@ pub fn return_topics(
         lifted: Fences::new(),
         done: Returned::default(),
     };
-    let ends = match run.append() {
-        Ok(ends) => ends,
-        Err(error) => return Err(run.undo(error)),
-    };
+    if let Err(error) = run.append() {
+        return Err(run.undo(error));
+    }
     let Run { mut done, .. } = run;
     let link = stored::existing(here, name)?;
     let returned = plan.topics.iter().map(|topic| {
@@ -98,15 +97,15 @@ pub fn return_topics(
         Promoted::key(&topic.name, Some(&returned))
     });
     stored::change_many(here, name, returned)?;
-    // Consumers that were still running here may have committed since the first run.
-    let earlier = log_ends(here, &plan.returned)?;
-    let earlier = earlier.into_iter().map(|(at, end)| (at, end.log)).collect();
-    done.groups += groups::advance(here, source, &earlier)?;
-    let all = ends.keys().chain(earlier.keys()).map(|at| at.0.clone());
-    let all = BTreeSet::from_iter(all);
+    let planned = plan.topics.iter().map(|topic| topic.name.clone());
+    let all = BTreeSet::from_iter(planned.chain(plan.returned.iter().cloned()));
     let fences = fence::recorded(&link, &all);
     fence::lift(source, &fences)?;
     stored::change_many(here, name, fences.keys().map(|it| Fence::key(it, None)))?;
+    if plan.topics.is_empty() {
+        // Consumers that were still running here may have committed since the first run.
+        done.groups = groups::advance(here, source, &all)?;
+    }
     done.notes.extend(groups::still_active(here, &all)?);
     Ok(done)
 }
@@ -124,13 +123,13 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    /// Gives the source all records and positions. Returns the end offsets.
-    fn append(&mut self) -> Outcome<Ends> {
+    /// Gives the source all records and positions.
+    fn append(&mut self) -> Outcome {
         let (plan, wait) = (self.plan, self.options.wait);
         let link = &plan.link;
         let topics = BTreeSet::from_iter(plan.topics.iter().map(|it| it.name.clone()));
         if topics.is_empty() {
-            return Ok(Ends::new());
+            return Ok(());
         }
         self.create_partitions()?;
         self.abort_own_transaction()?;
@@ -174,8 +173,8 @@ impl Run<'_> {
                 end.log,
             ));
         }
-        self.done.groups = groups::set(self.here, self.source, &ours)?;
-        Ok(ours)
+        self.done.groups = groups::set(self.here, self.source, &topics)?;
+        Ok(())
     }
 
     fn create_partitions(&mut self) -> Outcome {

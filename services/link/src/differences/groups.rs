@@ -35,7 +35,7 @@ impl Check<'_> {
         let kind = OffsetKind::of_type(listed.kind.as_deref());
         let mut theirs = kind.read_all(self.source, name)?;
         let state = listed.state.as_deref();
-        let is_active = state.is_some_and(|state| !["Empty", "Dead"].contains(&state));
+        let is_active = state.is_some() && listed.has_members();
         // Nothing shows which topics a group reads before its first commit.
         if is_active && theirs.is_empty() {
             let text = format!("group \"{name:.200}\" has members at the source");

@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 
 use ottla_client::cluster::{Cluster, ListedGroup, accepted};
-use ottla_client::error::{Error, Outcome};
+use ottla_client::error::{Error, ErrorKind, Outcome};
 use ottla_client::group::offsets::{OffsetKind, Positions};
 
 use super::refused;
-use crate::admin::quiet::Ends;
 
 struct Group {
     name: String,
@@ -19,10 +18,14 @@ struct Group {
     has_members_there: bool,
 }
 
-/// Returns the groups with positions in the partitions of `ends`.
-fn differing(here: &mut Cluster, source: &mut Cluster, ends: &Ends) -> Outcome<Vec<Group>> {
+/// Returns the groups with positions in the topics.
+fn differing(
+    here: &mut Cluster,
+    source: &mut Cluster,
+    topics: &BTreeSet<String>,
+) -> Outcome<Vec<Group>> {
     let mut groups = Vec::new();
-    if ends.is_empty() {
+    if topics.is_empty() {
         return Ok(groups);
     }
     let mut active = source.list_groups(&[], &[])?;
@@ -30,7 +33,7 @@ fn differing(here: &mut Cluster, source: &mut Cluster, ends: &Ends) -> Outcome<V
     for listed in here.list_groups(&[], &[])? {
         let kind = OffsetKind::of_type(listed.kind.as_deref());
         let mut changed = kind.read_with_metadata(here, &listed.group)?;
-        changed.retain(|at, _| ends.contains_key(at));
+        changed.retain(|at, _| topics.contains(&at.0));
         if changed.is_empty() {
             continue;
         }
@@ -50,8 +53,12 @@ fn differing(here: &mut Cluster, source: &mut Cluster, ends: &Ends) -> Outcome<V
 }
 
 /// Fails if a group has gone on here, but cannot be set at the source. Returns the groups' names.
-pub(super) fn check(here: &mut Cluster, source: &mut Cluster, ends: &Ends) -> Outcome<Vec<String>> {
-    let groups = differing(here, source, ends)?;
+pub(super) fn check(
+    here: &mut Cluster,
+    source: &mut Cluster,
+    topics: &BTreeSet<String>,
+) -> Outcome<Vec<String>> {
+    let groups = differing(here, source, topics)?;
     groups.iter().try_for_each(require_settable)?;
     Ok(groups.into_iter().map(|it| it.name).collect())
 }
@@ -71,15 +78,23 @@ fn has_members(group: &str) -> Error {
 
 /// Sets the positions. A group whose members have stayed at the source keeps its own. Returns the
 /// number of groups that were changed.
-pub(super) fn set(here: &mut Cluster, source: &mut Cluster, ends: &Ends) -> Outcome<usize> {
-    let groups = differing(here, source, ends)?;
+pub(super) fn set(
+    here: &mut Cluster,
+    source: &mut Cluster,
+    topics: &BTreeSet<String>,
+) -> Outcome<usize> {
+    let groups = differing(here, source, topics)?;
     groups.iter().try_for_each(require_settable)?;
     write(source, &groups, |group| &group.changed)
 }
 
 /// Like [`set`], for topics that are in use at the source again: positions only move forward.
-pub(super) fn advance(here: &mut Cluster, source: &mut Cluster, ends: &Ends) -> Outcome<usize> {
-    let groups = differing(here, source, ends)?;
+pub(super) fn advance(
+    here: &mut Cluster,
+    source: &mut Cluster,
+    topics: &BTreeSet<String>,
+) -> Outcome<usize> {
+    let groups = differing(here, source, topics)?;
     write(source, &groups, |group| &group.ahead)
 }
 
@@ -93,7 +108,10 @@ fn write(source: &mut Cluster, groups: &[Group], of: fn(&Group) -> &Positions) -
             .kind
             .write_with_metadata(source, &group.name, of(group))?;
         let doing = format!("setting group \"{:.200}\" at the source", group.name);
-        accepted(&doing, code, None).map_err(|error| source.lacking(error, "READ", &group.name))?;
+        accepted(&doing, code, None).map_err(|error| match error.kind {
+            ErrorKind::AccessDenied => error.why("this needs READ on the group and on its topics"),
+            _ => error,
+        })?;
         count += 1;
     }
     Ok(count)

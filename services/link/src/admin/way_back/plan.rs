@@ -161,7 +161,7 @@ pub fn plan_return(
     compare::extend(here, source, &plan, &their_ends, &mut checked)?;
     plan.checked = checked;
     let our_ends = stable(here, &names)?;
-    plan.groups = groups::check(here, source, &our_ends)?;
+    plan.groups = groups::check(here, source, &names)?;
     count_tails(here, source, &their_ends, &our_ends, options, &mut plan)?;
     let writable = writable(source, &existing)?;
     let is_closed = |it: &&TopicPlan| it.new.is_none() && !writable.contains(&it.name);

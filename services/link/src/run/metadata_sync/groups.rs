@@ -5,12 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_client::cluster::committed::NON_MEMBER;
 use ottla_client::cluster::offsets::{At, Leaders};
 use ottla_client::cluster::{ListedGroup, accepted};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::group::configs;
-use ottla_client::group::offsets::OffsetKind;
+use ottla_client::group::offsets::{OffsetKind, Positions};
 use ottla_protocol::error::ErrorCode;
 
 use super::MetadataSync;
@@ -18,9 +17,6 @@ use crate::follow;
 
 /// The positions that the link has set in this cluster, by group.
 pub(super) type CommittedByLink = BTreeMap<String, BTreeMap<At, i64>>;
-
-/// Offsets with their metadata. A share partition without a start offset has the offset -1.
-type Positions = BTreeMap<At, (i64, String)>;
 
 /// What one round knows about this cluster.
 struct Here {
@@ -81,6 +77,7 @@ impl MetadataSync<'_> {
         let kind = OffsetKind::of_type(listed.kind.as_deref());
         let mut wanted = match kind {
             OffsetKind::Committed => self.source.committed_with_metadata(group)?,
+            // A partition without a start offset gets the offset -1.
             OffsetKind::ShareStart => {
                 let all = self.source.share_offsets(group)?.into_iter();
                 all.map(|(at, one)| (at, (one.start_offset.unwrap_or(-1), String::new())))
@@ -129,7 +126,7 @@ impl MetadataSync<'_> {
         }
         if active.is_none() {
             let mut listed = self.here.list_groups(&[], &[])?;
-            listed.retain(|one| !matches!(one.state.as_deref(), Some("Empty" | "Dead")));
+            listed.retain(ListedGroup::has_members);
             *active = Some(listed.into_iter().map(|one| one.group).collect());
         }
         if active.iter().any(|active| active.contains(group)) {
@@ -176,10 +173,8 @@ impl MetadataSync<'_> {
         let offsets = wanted.iter().map(|(at, (offset, _))| (at.clone(), *offset));
         let offsets = BTreeMap::from_iter(offsets);
         // The coordinator accepts either request only for a group of that kind without members.
-        let code = self.run.write(|| match kind {
-            OffsetKind::Committed => self.here.commit_with_metadata(group, NON_MEMBER, &wanted),
-            OffsetKind::ShareStart => self.here.alter_share_offsets(group, &offsets),
-        })?;
+        let write = || kind.write_with_metadata(&mut self.here, group, &wanted);
+        let code = self.run.write(write)?;
         match ErrorCode(code) {
             ErrorCode::UNKNOWN_MEMBER_ID
             | ErrorCode::REBALANCE_IN_PROGRESS
