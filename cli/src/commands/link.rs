@@ -345,7 +345,7 @@ fn show(status: &Status, output: OutputFormat) {
             .objects()
             .next()
             .unwrap_or_default();
-        whole["notes"] = json!(status.notes);
+        whole["notes"] = json!([status.notes.clone(), link.move_notes()].concat());
         whole["gaps"] = json!(status.gaps);
         whole["partitions"] = table.objects().collect();
         put(&format!("{whole:#}\n"));
@@ -359,4 +359,5 @@ fn show(status: &Status, output: OutputFormat) {
     );
     table.print(output);
     remarks(status);
+    link.move_notes().iter().for_each(|note| log_notice(note));
 }

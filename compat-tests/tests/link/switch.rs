@@ -213,7 +213,42 @@ fn a_write_at_the_source_after_the_promotion_is_reported_and_prevents_the_return
     assert_same_log(a, b, "orders")?;
     assert!(!is_writable(b, "orders")?);
     soon_has_problems(b, &[])?;
+    refused(
+        b,
+        "link promote l --topics orders",
+        "read-only for its return",
+    )?;
+    soon_says(b, "link status l", "returned to the source: orders")?;
     ottla(b, "link promote l+returned --now")?;
     assert!(is_writable(b, "orders")?);
-    Ok(())
+    // The watch goes on where the return has ended.
+    soon_has_problems(b, &[])?;
+    ottla(a, "produce orders again")?;
+    soon_says(b, "link status l", "offsets 3 to 3")
+}
+
+#[test]
+fn a_return_keeps_a_rewound_position_and_refuses_a_topic_that_was_created_again() -> Result<()> {
+    let (source, copy) = (Broker::start_ours(quick)?, Broker::start_ours(quick)?);
+    let (a, b) = (source.bootstrap(), copy.bootstrap());
+    ottla(
+        a,
+        "topic create kept again -p 1; produce kept a b c; produce again a b",
+    )?;
+    commit(a, "billing", "kept", 3)?;
+    ottla(
+        b,
+        &format!("link create l --from {a} --topics .*; link promote l --fence --yes"),
+    )?;
+    commit(b, "billing", "kept", 1)?;
+    // The watch has seen the source's groups once it has copied this one.
+    commit(a, "later", "kept", 2)?;
+    soon_at(b, "later", "kept", 2)?;
+    ottla(
+        b,
+        "topic delete again --yes; topic create again -p 1; produce again x y z",
+    )?;
+    refused(b, "link return l --yes", "again-0 has moved")?;
+    ottla(b, "link return l --yes --topics kept")?;
+    soon_at(a, "billing", "kept", 1)
 }

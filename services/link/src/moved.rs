@@ -34,13 +34,14 @@ pub struct Fence {
 #[serde(default)]
 pub(crate) struct Promoted {
     pub(crate) at_ms: i64,
-    /// The id of the source's topic.
+    /// The ids of the topic here and of the source's topic.
+    pub(crate) id: String,
     pub(crate) source_id: String,
-    /// The offset up to which each partition was copied, or `None` if that is not known.
+    /// The offset up to which each partition was copied or returned, if that is known.
     pub(crate) ends: Option<Vec<i64>>,
     /// Whether the promotion has aborted transactions, which the source may have committed.
     pub(crate) has_aborts: bool,
-    /// Whether a return may have appended to the source's topic.
+    /// Whether a return may have appended to the source's topic beyond `ends`.
     pub(crate) has_appended: bool,
     /// Whether a return has given the source all records and group positions.
     pub(crate) is_returned: bool,
@@ -112,6 +113,35 @@ impl Promoted {
     pub(crate) fn end(&self, partition: i32) -> Option<i64> {
         let index = usize::try_from(partition).ok()?;
         Some(self.ends.as_ref()?.get(index).copied().unwrap_or(0))
+    }
+}
+
+impl Link {
+    /// Returns sentences about the topics that are fenced but not promoted, or that were returned.
+    pub fn move_notes(&self) -> Vec<String> {
+        let name = &self.name;
+        let mut notes = Vec::new();
+        let fenced = self
+            .fences
+            .keys()
+            .filter(|it| !self.promoted.contains_key(*it));
+        let fenced = Vec::from_iter(fenced.map(String::as_str)).join(", ");
+        if !fenced.is_empty() {
+            notes.push(format!(
+                "a promotion has fenced these topics at the source, and has not finished: \
+                 {fenced:.500}; if it has ended, repeat it, or lift the fence with `ottla link \
+                 return {name} --yes`"
+            ));
+        }
+        let is_returned = |it: &&String| Promoted::of(self, it).is_some_and(|it| it.is_returned);
+        let returned = self.promoted.keys().filter(is_returned);
+        let returned = Vec::from_iter(returned.map(String::as_str)).join(", ");
+        if !returned.is_empty() {
+            notes.push(format!(
+                "these topics were returned to the source: {returned:.500}"
+            ));
+        }
+        notes
     }
 }
 

@@ -243,6 +243,8 @@ struct Run {
     sync_report: Mutex<Vec<Line>>,
     check_report: Mutex<Vec<CheckLine>>,
     late_writes: Mutex<Vec<String>>,
+    /// The positions that this broker's metadata sync has last given each group.
+    copied_positions: Mutex<BTreeMap<String, BTreeMap<At, i64>>>,
     /// The last known addresses of the source's brokers.
     addresses: Mutex<BTreeSet<String>>,
 }
@@ -262,6 +264,7 @@ impl Run {
             sync_report: Mutex::default(),
             check_report: Mutex::default(),
             late_writes: Mutex::default(),
+            copied_positions: Mutex::default(),
             addresses: Mutex::default(),
         });
         if !link.state.has_ended() {

@@ -237,6 +237,11 @@ fn examine(clusters: &mut ClusterPair<'_>, link: &Link, set_aside: bool) -> Outc
                 Some(other) => format!("it belongs to link \"{other}\""),
                 None => format!("it is being written by {mark}"),
             },
+            Some(old) if !set_aside && ottla_protocol::link::is_returned(old) => {
+                "it was returned to the source, whose log has other batches; delete it here, and \
+                 the link copies it again"
+                    .to_owned()
+            }
             // A copy of this same source topic resumes as after a restart, without being compared.
             Some(old) if !set_aside && link_of(old).is_some_and(|of| mark(of, id) == *old) => {
                 existing.push(Existing {

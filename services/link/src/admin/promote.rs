@@ -15,6 +15,7 @@ use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::mirror::MIRROR_OF;
 use ottla_client::retry::Backoff;
 use ottla_platform::{elapsed, now, sleep, wall_ms};
+use ottla_protocol::link::RETURNED;
 
 pub(super) use fenced::withdraw;
 pub use fenced::{FencePlan, plan_fence, promote_fenced};
@@ -63,6 +64,7 @@ pub fn promote_some(
         }
         link => link?,
     };
+    refuse_returned(here, &link, selection)?;
     if !link.lacks.is_empty() {
         return finish(here, name);
     }
@@ -90,6 +92,27 @@ pub fn promote_some(
         false => halt_to_switch(here, name)?,
     };
     conclude(here, name, selection, last, has_caught_up, differences)
+}
+
+/// Fails if a selected topic is read-only after a return, unless there are still copies to promote.
+fn refuse_returned(here: &mut Cluster, link: &Link, selection: &Selection) -> Outcome {
+    let name = &link.name;
+    let mut first_of = |link: &str| {
+        let mut topics = stored::copies(here, link)?.into_keys();
+        Ok::<_, Error>(topics.find(|topic| selection.has(topic)))
+    };
+    if link.promoted.is_empty() || first_of(name)?.is_some() {
+        return Ok(());
+    }
+    let Some(topic) = first_of(&format!("{name}{RETURNED}"))? else {
+        return Ok(());
+    };
+    let what = format!("topic \"{topic}\" is read-only for its return to the source");
+    let hint = format!(
+        "to move again, delete the link and its topics, and create it again; `ottla link promote \
+         {name}{RETURNED} --now` makes them writable without the source's newer records"
+    );
+    Err(Error::new(Reason::LinkNotFollowing, ErrorKind::Conflict, what).hint(hint))
 }
 
 /// Returns what differs between the clusters, apart from what the promotion itself settles.
@@ -125,7 +148,7 @@ fn conclude(
 ) -> Outcome<Lacking> {
     last.partitions.retain(|one| selection.has(&one.at.0));
     note_open_transactions(here, &mut last);
-    let records = records(here, &last.partitions)?;
+    let records = records(here, name, &last.partitions)?;
     stored::change_many(here, name, records.into_iter())?;
     if has_caught_up {
         last.partitions
@@ -187,14 +210,16 @@ fn note_open_transactions(here: &mut Cluster, last: &mut Status) {
 }
 
 /// Returns the keys that record the topics as promoted. `partitions` are in order.
-fn records(here: &mut Cluster, partitions: &[Progress]) -> Outcome<Vec<Key>> {
+fn records(here: &mut Cluster, link: &str, partitions: &[Progress]) -> Outcome<Vec<Key>> {
     let topics = Vec::from_iter(partitions.chunk_by(|one, next| one.at.0 == next.at.0));
     let names = Vec::from_iter(topics.iter().map(|topic| topic[0].at.0.clone()));
     let marks = stored::marks(here, &names)?;
+    let ids = stored::copies(here, link)?;
     let keys = names.iter().zip(topics).map(|(name, topic)| {
         let source_id = marks.get(name).and_then(|mark| mark.rsplit(':').next());
         let promoted = Promoted {
             at_ms: wall_ms(),
+            id: ids.get(name).cloned().unwrap_or_default(),
             source_id: source_id.unwrap_or_default().to_owned(),
             ends: topic.iter().map(|one| one.end).collect(),
             has_aborts: topic.iter().any(|one| one.aborted_from.is_some()),

@@ -1,8 +1,8 @@
 //! Returns promoted topics to the link's source, which may be an unmodified Apache Kafka. Their
 //! committed records get the same offsets there, and their groups the same positions.
 //!
-//! No progress is stored. A repeated command compares what the source has gained since the
-//! promotion with the records here, and continues at its end. Until the topics are recorded as
+//! Appends store no progress. A repeated command compares what the source has gained since the
+//! last run with the records here, and continues at its end. Until the topics are recorded as
 //! returned, a failure undoes the run's own changes, so the applications can go on here.
 
 mod compare;
@@ -82,21 +82,16 @@ pub fn return_topics(
         options,
         frozen: BTreeSet::new(),
         lifted: Fences::new(),
+        checked: plan.checked.clone(),
+        is_appending: false,
         done: Returned::default(),
     };
     if let Err(error) = run.append() {
         return Err(run.undo(error));
     }
+    run.record(|_| Stage::Returned)?;
     let Run { mut done, .. } = run;
     let link = stored::existing(here, name)?;
-    let returned = plan.topics.iter().map(|topic| {
-        let returned = Promoted {
-            is_returned: true,
-            ..Promoted::of(&link, &topic.name).unwrap_or_default()
-        };
-        Promoted::key(&topic.name, Some(&returned))
-    });
-    stored::change_many(here, name, returned)?;
     let planned = plan.topics.iter().map(|topic| topic.name.clone());
     let all = BTreeSet::from_iter(planned.chain(plan.returned.iter().cloned()));
     let fences = fence::recorded(&link, &all);
@@ -110,6 +105,13 @@ pub fn return_topics(
     Ok(done)
 }
 
+#[derive(PartialEq, Eq)]
+enum Stage {
+    Equal,
+    Appending,
+    Returned,
+}
+
 struct Run<'a> {
     here: &'a mut Cluster,
     source: &'a mut Cluster,
@@ -119,6 +121,9 @@ struct Run<'a> {
     frozen: BTreeSet<String>,
     /// The fences that this run has lifted.
     lifted: Fences,
+    /// The offsets below which both logs are known to be equal.
+    checked: Ends,
+    is_appending: bool,
     done: Returned,
 }
 
@@ -134,10 +139,9 @@ impl Run<'_> {
         self.create_partitions()?;
         self.abort_own_transaction()?;
         // The source is checked before the producers here are stopped, and again afterwards.
-        let mut checked = plan.checked.clone();
         let theirs = quiet::ends(self.source, &topics, wait)?;
-        compare::extend(self.here, self.source, plan, &theirs, &mut checked)?;
-        self.record(&topics, false)?;
+        compare::extend(self.here, self.source, plan, &theirs, &mut self.checked)?;
+        self.record(|_| Stage::Equal)?;
         self.freeze(&topics)?;
         let ours = quiet::ends(self.here, &topics, wait)?;
         let tombstones = deleted_keys::find(self.here, self.source, plan, &theirs, &ours)?;
@@ -146,8 +150,12 @@ impl Run<'_> {
         self.let_writer_pass(&written)?;
         let theirs = log_ends(self.source, &topics)?;
         let theirs = Ends::from_iter(theirs.into_iter().map(|(at, end)| (at, end.log)));
-        compare::extend(self.here, self.source, plan, &theirs, &mut checked)?;
-        self.record(&written, true)?;
+        compare::extend(self.here, self.source, plan, &theirs, &mut self.checked)?;
+        self.record(|topic| match written.contains(topic) {
+            true => Stage::Appending,
+            false => Stage::Equal,
+        })?;
+        self.is_appending = true;
         let id = transactional_id(&link.name);
         let ranges = tail::ranges(&theirs, &ours)?;
         let has_fillers = self.options.has_fillers;
@@ -173,6 +181,7 @@ impl Run<'_> {
                 end.log,
             ));
         }
+        self.checked = ours;
         self.done.groups = groups::set(self.here, self.source, &topics)?;
         Ok(())
     }
@@ -202,18 +211,45 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Records that the topics are not returned yet, and whether the source gets records now.
-    fn record(&mut self, topics: &BTreeSet<String>, has_appended: bool) -> Outcome {
-        let planned = self.plan.topics.iter();
-        let keys = planned.filter(|it| topics.contains(&it.name)).map(|topic| {
+    /// Records up to where the logs are equal, and how far the return of each topic is.
+    fn record(&mut self, stage_of: impl Fn(&str) -> Stage) -> Outcome {
+        let theirs = fence::layout_of(self.source, &self.plan.link)?;
+        let keys = self.plan.topics.iter().map(|topic| {
+            let name = &topic.name;
+            let end_of = |index| self.checked.get(&(name.clone(), index)).copied();
+            let ends = (0..topic.partitions).map(|index| end_of(index).unwrap_or(0));
+            let source_id = theirs.topics.get(name).map(|it| it.id.to_string());
             let promoted = Promoted {
-                is_returned: false,
-                has_appended: has_appended || topic.promoted.has_appended,
+                source_id: source_id.unwrap_or_default(),
+                ends: Some(ends.collect()),
+                has_aborts: false,
+                has_appended: stage_of(name) == Stage::Appending,
+                is_returned: stage_of(name) == Stage::Returned,
                 ..topic.promoted.clone()
             };
-            Promoted::key(&topic.name, Some(&promoted))
+            Promoted::key(name, Some(&promoted))
         });
         stored::change_many(self.here, &self.plan.link.name, keys)
+    }
+
+    /// After a failure, records what was appended, so that the link reports only other records.
+    fn record_appended(&mut self) -> Outcome {
+        let topics = self.plan.topics.iter().map(|it| it.name.clone()).collect();
+        let theirs = log_ends(self.source, &topics)?.into_iter();
+        let mut theirs = Ends::from_iter(theirs.map(|(at, end)| (at, end.stable)));
+        // A partition that has moved stays unchecked.
+        let _ = compare::extend(
+            self.here,
+            self.source,
+            self.plan,
+            &theirs,
+            &mut self.checked,
+        );
+        theirs.retain(|at, end| self.checked.get(at).unwrap_or(&0) < end);
+        self.record(|topic| match theirs.keys().any(|at| at.0 == topic) {
+            true => Stage::Appending,
+            false => Stage::Equal,
+        })
     }
 
     fn freeze(&mut self, topics: &BTreeSet<String>) -> Outcome {
@@ -265,6 +301,14 @@ impl Run<'_> {
                 link.name
             ),
         };
+        if self.is_appending
+            && let Err(cause) = self.record_appended()
+        {
+            self.here.log_notice(&format!(
+                "health will report the appended records as written at the source: {}",
+                cause.summary()
+            ));
+        }
         let hint = error.hint.iter().cloned().chain([state]);
         let hint = Vec::from_iter(hint).join("; ");
         error.hint(hint)

@@ -166,6 +166,7 @@ impl SyncJob {
             sync.record_failure(outcome);
         }
         let outcome = sync.round(&layout, &mut self.put);
+        run.copied_positions.lock().clone_from(&self.put);
         sync.record_failure(outcome);
         self.pause = elapsed(began).clamp(PAUSE_MIN, PAUSE_MAX);
         self.source = Some(sync.source);

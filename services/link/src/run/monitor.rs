@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ottla_client::error::Reason;
 use ottla_platform::now;
 use ottla_protocol::link::RETURNED;
 use ottla_service::{
@@ -29,6 +30,8 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(60);
 const GROWTH_MAX: Duration = Duration::from_secs(600);
 /// A promotion that takes longer was probably interrupted, and has left topics read-only.
 const PROMOTION_MAX: Duration = Duration::from_secs(120);
+/// A switch that takes longer is an outage for the producers.
+const SWITCH_MAX: Duration = Duration::from_secs(15);
 
 /// The number of offsets by which this broker's partitions are behind.
 #[derive(Default)]
@@ -55,8 +58,9 @@ struct Monitor {
     /// The topics of which this broker leads a partition.
     topics: BTreeMap<String, Reporter>,
     backlog: Backlog,
-    /// The command that keeps topics read-only for now, by the name of its duty.
-    switch: Option<(&'static str, Reporter)>,
+    promotion: Option<Reporter>,
+    /// Since when a fenced promotion or a return is unfinished.
+    switch: Option<(Instant, Reporter)>,
     watch: Option<JobHandle>,
     /// `None` once each partition that this broker leads has been copied or has stopped.
     first_check: Option<Reporter>,
@@ -68,6 +72,7 @@ pub(super) fn start(run: &Arc<Run>) -> JobHandle {
         run: Arc::clone(run),
         topics: BTreeMap::new(),
         backlog: Backlog::default(),
+        promotion: None,
         switch: None,
         watch: None,
         first_check: Some(board.first_check(CopyKind::Link, "checking the source", &run.name)),
@@ -89,14 +94,14 @@ impl Job for Monitor {
         if link.state.has_ended() {
             self.run.stop_jobs();
         }
-        let duty = self.unfinished_switch(&link);
-        if duty != self.switch.as_ref().map(|it| it.0) {
-            self.switch = duty.map(|duty| {
-                let reporter = self.run.reporter(duty, &link.name);
-                reporter.set_deadline(Some(now() + PROMOTION_MAX));
-                (duty, reporter)
-            });
+        if link.state != State::Promoting {
+            self.promotion = None;
+        } else if self.promotion.is_none() {
+            let reporter = self.run.reporter("the promotion", &link.name);
+            reporter.set_deadline(Some(now() + PROMOTION_MAX));
+            self.promotion = Some(reporter);
         }
+        self.report_switch(&link);
         if self.watch.is_none() && !link.promoted.is_empty() {
             self.watch = Some(super::watch::start(&self.run));
         }
@@ -124,9 +129,31 @@ fn pause_of(all: &[Progress]) -> Pause {
 }
 
 impl Monitor {
+    /// Reports a command that keeps both clusters from taking writes, whether or not it still runs.
+    fn report_switch(&mut self, link: &Link) {
+        let Some(command) = self.unfinished_switch(link) else {
+            self.switch = None;
+            return;
+        };
+        let name = &link.name;
+        let new = || (now(), self.run.reporter("switching the producers", name));
+        let (since, reporter) = self.switch.get_or_insert_with(new);
+        if now() >= *since + SWITCH_MAX {
+            let failure = Failure {
+                kind: FailureKind::Permanent,
+                id: Reason::WritesNotStopped.id(),
+                cause: format!("`link {command}` has not finished, and topics may take no writes"),
+                hint: Some(format!(
+                    "if the command has ended, repeat it; see `ottla link status {name}`"
+                )),
+            };
+            reporter.failed(failure, now());
+        }
+    }
+
     fn unfinished_switch(&self, link: &Link) -> Option<&'static str> {
-        if link.state == State::Promoting || link.switching.is_some() {
-            return Some("the promotion");
+        if link.switching.is_some() {
+            return Some("promote");
         }
         if link.promoted.is_empty() {
             return None;
@@ -137,9 +164,7 @@ impl Monitor {
             promoted.is_some_and(|it| !it.is_returned || link.fences.contains_key(topic))
         };
         let mut topics = read_only.iter();
-        topics
-            .any(|it| is_unfinished(&it.name))
-            .then_some("the return")
+        topics.any(|it| is_unfinished(&it.name)).then_some("return")
     }
 
     /// Whether `all` has the outcome of a check for each partition that this broker leads. A

@@ -28,7 +28,7 @@ use crate::moved::Promoted;
 const EARLY_INTERVAL: Duration = Duration::from_millis(500);
 const LATE_INTERVAL: Duration = Duration::from_secs(10);
 const EARLY_MS: i64 = 3_600_000;
-/// For this long, a position that is seen for the first time counts as newly committed.
+/// For this long, a position that this broker has never seen counts as newly committed.
 const FIRST_SIGHT_MS: i64 = 60_000;
 
 struct Watch {
@@ -110,8 +110,7 @@ fn watched(run: &Run, link: &Link) -> BTreeMap<String, Promoted> {
     let read_only = BTreeSet::from_iter(read_only.map(|it| it.name));
     let topics = link.promoted.keys().filter(|it| !read_only.contains(*it));
     let all = topics.filter_map(|topic| Some((topic.clone(), Promoted::of(link, topic)?)));
-    // After a return has appended, the ends of the promotion say nothing about other writers.
-    all.filter(|(_, it)| !it.has_appended).collect()
+    all.collect()
 }
 
 fn written<'a>(link: &str, partitions: impl Iterator<Item = &'a At>) -> Failure {
@@ -222,8 +221,16 @@ impl Watch {
                 end.map(|end| *offset = end.min(*offset)).is_some()
             });
             let seen = theirs.iter().map(|(at, it)| (at.clone(), it.0)).collect();
+            let copied = self.run.copied_positions.lock().get(group).cloned();
             let before = self.positions.get(group);
-            theirs.retain(|at, (offset, _)| match before.and_then(|it| it.get(at)) {
+            let last_of = |at: &At| {
+                before
+                    .iter()
+                    .copied()
+                    .chain(&copied)
+                    .find_map(|it| it.get(at))
+            };
+            theirs.retain(|at, (offset, _)| match last_of(at) {
                 Some(before) => before != offset,
                 None => before.is_some() || wall_ms() - topics[&at.0].at_ms < FIRST_SIGHT_MS,
             });

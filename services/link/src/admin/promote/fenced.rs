@@ -43,6 +43,7 @@ pub fn plan_fence(
 ) -> Outcome<FencePlan> {
     require_moves(here, "--fence")?;
     let link = stored::existing(here, name)?;
+    super::refuse_returned(here, &link, selection)?;
     if link.state.has_ended() {
         let fences = fence::recorded(&link, link.fences.keys());
         if fences.is_empty() {

@@ -14,6 +14,8 @@ use super::plan::ReturnPlan;
 use super::scan::Scan;
 use crate::admin::quiet::Ends;
 
+pub(super) const MOVED_HINT: &str = "to keep the offsets, save what only the source has and delete \
+    that topic there, so that the return creates it again; or choose other --topics";
 /// The most keys whose later record is awaited.
 const AWAITED_KEYS_MAX: usize = 1_000_000;
 
@@ -29,7 +31,7 @@ struct Excuses {
 }
 
 /// Compares the logs from `checked` up to the source's ends, and advances `checked`. The offsets
-/// that are not used here yet stay unchecked.
+/// that are not used here yet stay unchecked, and so does a partition that has moved.
 pub(super) fn extend(
     here: &mut Cluster,
     source: &mut Cluster,
@@ -41,6 +43,7 @@ pub(super) fn extend(
         here,
         &plan.topics.iter().map(|it| it.name.clone()).collect(),
     )?;
+    let mut outcome = Ok(());
     for topic in &plan.topics {
         let partitions = theirs.range((topic.name.clone(), 0)..(topic.name.clone(), i32::MAX));
         for (at, &their_end) in partitions {
@@ -58,22 +61,20 @@ pub(super) fn extend(
                 their_start: their_scan.starts.get(at).copied().unwrap_or(0),
             };
             let found = first_difference(|| our_scan.next(), || their_scan.next(), excuses)?;
-            if let Some(why) = found {
-                return Err(moved(at, &why));
+            match found {
+                Some(why) => outcome = outcome.and_then(|()| Err(moved(at, &why))),
+                None => drop(checked.insert(at.clone(), our_end.max(from))),
             }
-            checked.insert(at.clone(), our_end.max(from));
         }
     }
-    Ok(())
+    outcome
 }
 
 fn moved((topic, partition): &At, why: &str) -> Error {
     let what = format!("the source's log of {topic}-{partition} has moved since the promotion");
-    let hint = "to keep the offsets, save what only the source has and delete that topic there, so \
-        that the return creates it again; or choose other --topics";
     Error::new(Reason::LogMoved, ErrorKind::Conflict, what)
         .why(why)
-        .hint(hint)
+        .hint(MOVED_HINT)
 }
 
 /// Both arguments return committed records in the order of their offsets.

@@ -9,6 +9,7 @@ use ottla_client::plain::{log_ends, may_write_markers};
 use ottla_client::topics;
 use ottla_platform::wall_ms;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
+use ottla_protocol::types::TopicId;
 
 use super::scan::{Ranges, Scan};
 use super::{ReturnOptions, compare, groups, refused, returned_mark, writable};
@@ -54,6 +55,7 @@ pub struct TopicPlan {
     /// The topic to create, if the source has none.
     pub(super) new: Option<CreatableTopic>,
     pub(super) promoted: Promoted,
+    is_recorded: bool,
     pub(super) is_compacted: bool,
     pub(super) may_lack_tombstones: bool,
 }
@@ -61,7 +63,7 @@ pub struct TopicPlan {
 impl TopicPlan {
     /// Whether the offsets that are compared may hold copies of the same records.
     pub(super) fn may_share(&self) -> bool {
-        self.promoted.has_appended || !self.has_base()
+        self.promoted.has_appended || self.is_recorded && !self.has_base()
     }
 
     /// Whether the logs are known to be equal below the ends of the promotion.
@@ -216,11 +218,17 @@ fn add_topics(
         let settings = at_source.remove(&name);
         plan.notes
             .extend(differences(&name, ours, settings.as_ref()));
-        let mut promoted = recorded.unwrap_or_default();
-        if there.is_none_or(|it| it.id.to_string() != promoted.source_id) {
-            // The source's topic is another one, of which nothing was copied.
-            promoted.ends = None;
-        }
+        let id = TopicId(topic.topic_id).to_string();
+        // If either topic was created again, nothing is known about their common records.
+        let is_of_both = |it: &Promoted| {
+            it.id == id && there.is_some_and(|there| there.id.to_string() == it.source_id)
+        };
+        let recorded = recorded.filter(is_of_both);
+        let is_recorded = recorded.is_some();
+        let promoted = recorded.unwrap_or_else(|| Promoted {
+            id,
+            ..Promoted::default()
+        });
         let replicas = topic
             .partitions
             .first()
@@ -259,6 +267,7 @@ fn add_topics(
             may_lack_tombstones: is_compacted(ours)
                 && wall_ms().saturating_sub(promoted.at_ms) >= tombstone_ms / 2,
             promoted,
+            is_recorded,
             name,
         });
     }

@@ -12,6 +12,7 @@ use ottla_client::plain::{GapFiller, PlainWriter, other_writer};
 use ottla_client::record::Record;
 use ottla_platform::{elapsed, now};
 
+use super::compare::MOVED_HINT;
 use super::deleted_keys::Tombstones;
 use super::scan::{Ranges, Scan};
 use super::{Returned, refused};
@@ -168,7 +169,12 @@ fn append_step(
             continue;
         };
         if batch.base_offset != tail.next {
-            return Err(other_writer(&at, tail.next, batch.base_offset));
+            let why = format!(
+                "{} record(s) from offset {} on were stored from offset {} on, and stay there",
+                batch.records, tail.next, batch.base_offset
+            );
+            let error = other_writer(&at, tail.next, batch.base_offset);
+            return Err(error.why(why).hint(MOVED_HINT));
         }
         tail.queue().drain(..batch.records);
         tail.next += batch.records as i64;
