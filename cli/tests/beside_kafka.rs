@@ -108,6 +108,10 @@ fn an_undo_skips_what_the_copy_lacks_and_corrects_a_sum_once(verbs: &str) {
     sh.tells(0, &undo, "nothing to undo");
     sh.prints(&tail, "5:b=71 6:a=105 7:b=101");
     sh.run(&format!(
+        "{verbs}ottla link pause l; put $K u -H by=job c=1"
+    ));
+    sh.tells(7, &undo, "has not copied 1 offset");
+    sh.run(&format!(
         "{verbs}ottla link pause l; ottla $K topic delete u --yes
         await '! ottla $K topic describe u'; create $K u -p 1"
     ));

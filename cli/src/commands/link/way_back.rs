@@ -43,7 +43,8 @@ pub(super) fn run(args: &ReturnArgs, here: &mut Cluster, client: &ClientArgs) ->
         return Ok(());
     }
     let done = admin::return_topics(here, source, &plan, &options)?;
-    done.notes.iter().for_each(|note| log_notice(note));
+    let new = done.notes.iter().filter(|it| !plan.notes.contains(it));
+    new.for_each(|note| log_notice(note));
     match plan.topics.len() + plan.returned.len() {
         0 => notice!(
             "the fence is lifted, and link \"{}\" is following",

@@ -29,14 +29,14 @@ pub(super) struct SourceArgs {
 
 impl SourceArgs {
     /// Returns the writer to the source, if the user has asked for that. Otherwise it refuses to
-    /// write to a copy.
+    /// write to a copy. It also returns what the copies lack, if they do not catch up.
     pub(super) fn connect(
         &self,
         here: &mut Cluster,
         topics: &[String],
         writes: Option<Compression>,
         client: &ClientArgs,
-    ) -> Outcome<Option<AtSource>> {
+    ) -> Outcome<Option<(AtSource, Option<String>)>> {
         if !self.at_source {
             return check_not_copied(here, topics, writes.is_some()).map(|()| None);
         }
@@ -49,7 +49,8 @@ impl SourceArgs {
         options.bootstrap = addresses(from)?;
         let connected = Cluster::connect(options).and_then(|mut source| {
             let ids = origin.check(&mut source)?;
-            Ok(AtSource::new(source, ids, writes.unwrap_or_default()))
+            let lag = origin.catch_up(here, &mut source)?;
+            Ok((AtSource::new(source, ids, writes.unwrap_or_default()), lag))
         });
         let at_source = connected.map_err(|error| match error.reason {
             Reason::SourceDiffers => error,

@@ -142,13 +142,17 @@ pub(super) fn run(args: &UndoArgs, client: &ClientArgs) -> Outcome {
         .as_deref()
         .map_or_else(|| choice.default_end(), cut::parse)?;
     let mut session = Session::open(client)?;
-    let periods = session.ask(|brokers| Period::resolve(brokers, &topics, [&from, &to], &choice));
-    let undo = args.undo(periods.map_err(without_partial)?, choice);
     let mut cluster = client.connect()?;
-    let mut codec = args.values.decoder(&session, client);
-    let mut appender = None;
     let writes = args.yes.then(|| args.write.compression.into());
     let at_source = args.source.connect(&mut cluster, &topics, writes, client)?;
+    let (at_source, lag) = at_source.unzip();
+    let lag = lag
+        .flatten()
+        .map(|lag| format!("{lag}, and faulty writes among those stay"));
+    let periods = session.ask(|brokers| Period::resolve(brokers, &topics, [&from, &to], &choice));
+    let undo = args.undo(periods.map_err(without_partial)?, choice);
+    let mut codec = args.values.decoder(&session, client);
+    let mut appender = None;
     if let Some(compression) = writes {
         appender = Some(match at_source {
             Some(source) => Appender::AtSource(source.into()),
@@ -172,8 +176,9 @@ pub(super) fn run(args: &UndoArgs, client: &ClientArgs) -> Outcome {
     let printed = printer.finish();
     print_summary(args, &undo, &report);
     printed?;
+    lag.iter().for_each(|lag| log_notice(lag));
     if args.yes {
-        check_complete(args, &report)
+        check_complete(args, &report, lag)
     } else {
         Ok(())
     }
@@ -258,7 +263,7 @@ fn print_summary(args: &UndoArgs, undo: &Undo, report: &Report) {
 }
 
 /// Fails if faulty values may remain that the user has not accepted.
-fn check_complete(args: &UndoArgs, report: &Report) -> Outcome {
+fn check_complete(args: &UndoArgs, report: &Report, lag: Option<String>) -> Outcome {
     for key in &report.concurrent {
         match args.live || args.source.at_source {
             true => notice!("written again with a faulty value: {}", brief(key)),
@@ -312,6 +317,11 @@ fn check_complete(args: &UndoArgs, report: &Report) -> Outcome {
                 counted(report.conflicts, "conflict")
             ),
             "choose a side with --conflicts earlier or --conflicts later",
+        )
+    } else if let Some(lag) = lag {
+        (
+            lag,
+            "run it again when `ottla link status` shows that the copy has caught up",
         )
     } else {
         return Ok(());

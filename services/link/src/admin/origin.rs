@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use ottla_client::cluster::{Cluster, name_of};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_client::plain::log_ends;
+use ottla_client::retry::Backoff;
 use ottla_protocol::types::TopicId;
 
 use super::stored;
-use crate::definition::{Keys, Link, link_of, mark};
+use crate::definition::{Keys, Link, State, link_of, mark};
 
 /// The link that fills some copies.
 pub struct Origin {
@@ -74,5 +76,27 @@ impl Origin {
             ids.insert(topic.to_owned(), id);
         }
         Ok(ids)
+    }
+
+    /// Waits until the copies have what the source has now. Returns a sentence if they do not.
+    pub fn catch_up(&self, here: &mut Cluster, source: &mut Cluster) -> Outcome<Option<String>> {
+        let topics = self.marks.keys().cloned().collect();
+        let theirs = log_ends(source, &topics)?;
+        let mut backoff = Backoff::within(here.timeout());
+        loop {
+            let ours = log_ends(here, &topics)?;
+            let lags = theirs
+                .iter()
+                .map(|(at, end)| (end.stable - ours.get(at).map_or(0, |it| it.log)).max(0));
+            let (lag, name) = (lags.sum::<i64>(), &self.link.name);
+            if lag == 0 {
+                return Ok(None);
+            }
+            if self.link.state != State::Following || !backoff.wait() {
+                return Ok(Some(format!(
+                    "link \"{name}\" has not copied {lag} offset(s) yet"
+                )));
+            }
+        }
     }
 }
