@@ -29,6 +29,11 @@ impl Lacks {
 
     pub(super) fn update(&mut self, backup: &Manifest) {
         let settings = &backup.settings;
+        if self.time_ms == 0 {
+            let none = "everything, until the first backup has finished".to_owned();
+            let remark = remark(ARCHIVE_OMITS, "", &[&none]).filter(|_| backup.time_ms == 0);
+            self.reporter.set_remarks(Vec::from_iter(remark));
+        }
         // A backup of some topics says nothing about the rest.
         if !settings.is_whole || backup.time_ms <= self.time_ms {
             return;
@@ -85,6 +90,9 @@ mod tests {
         let board = Board::default();
         let mut lacks = Lacks::new(&board);
         let mut backup = Manifest::default();
+        lacks.update(&backup);
+        let found = board.findings(ottla_platform::now());
+        assert!(format!("{found:?}").contains("until the first backup"));
         let mut after = |is_whole: bool, unread: &[&str], excluded: &[&str]| {
             backup.time_ms += 1;
             backup.settings.is_whole = is_whole;

@@ -35,13 +35,14 @@ pub(super) fn fit(
     Ok(())
 }
 
-/// The wait ends once the cluster has all topics and its settings, also after several restores.
+/// The wait ends once the cluster has all topics and its settings, also after several restores
+/// that attach. A topic that has only the name may have been created by a client.
 fn plan_wait(plan: &mut Plan, archived: &[Topic], target: &Target, request: &RestoreRequest) {
     let is_left_out = |topic: &Topic| {
         let name = &topic.name;
         (topic.created_ms()..=topic.until_ms).contains(&plan.time_ms)
             && ![OFFSETS_TOPIC, SHARE_STATE_TOPIC].contains(&name.as_str())
-            && !target.topics.contains(name)
+            && !target.topic_ids.contains(&topic.id)
             && !plan.topics.iter().any(|planned| planned.name == *name)
     };
     let note = if request.is_whole() && !archived.iter().any(is_left_out) {
@@ -120,10 +121,11 @@ mod tests {
             topic(3, "deleted", 2000),
             topic(4, OFFSETS_TOPIC, 3000),
         ];
-        let wait = |existing: &str, suffix: &str| {
+        let wait = |id_of_b: u128, suffix: &str| {
             let mut plan = plan_of(&archived[0]);
             let target = Target {
-                topics: [existing.to_owned()].into(),
+                topics: ["b".to_owned()].into(),
+                topic_ids: [TopicId(Uuid::from_u128(id_of_b))].into(),
                 ..Target::default()
             };
             let request = RestoreRequest {
@@ -133,9 +135,9 @@ mod tests {
             plan_wait(&mut plan, &archived, &target, &request);
             plan.wait
         };
-        assert_eq!(wait("b", ""), Wait::Ends);
-        assert_eq!(wait("other", ""), Wait::Continues);
-        assert_eq!(wait("b", "-copy"), Wait::Continues);
+        assert_eq!(wait(2, ""), Wait::Ends);
+        assert_eq!(wait(9, ""), Wait::Continues);
+        assert_eq!(wait(2, "-copy"), Wait::Continues);
     }
 
     #[test]
