@@ -204,6 +204,7 @@ fn a_write_at_the_source_after_the_promotion_is_reported_and_prevents_the_return
     let report = soon_has_problems(b, &["failing"])?;
     assert!(report.contains("orders"), "{report}");
     soon_says(b, "link status l", "offsets 2 to 2")?;
+    assert_eq!(attempt(b, "link check l")?.status.code(), Some(8));
     refused(b, "link return l --yes", "E2030")?;
     assert_eq!(values(a, "orders")?, "a b forgotten");
     assert!(is_writable(b, "orders")?);
@@ -250,5 +251,8 @@ fn a_return_keeps_a_rewound_position_and_refuses_a_topic_that_was_created_again(
     )?;
     refused(b, "link return l --yes", "again-0 has moved")?;
     ottla(b, "link return l --yes --topics kept")?;
-    soon_at(a, "billing", "kept", 1)
+    soon_at(a, "billing", "kept", 1)?;
+    ottla(b, "topic delete again --yes; link return l --yes")?;
+    assert!(is_writable(a, "again")?, "a deleted topic keeps no fence");
+    Ok(())
 }

@@ -29,6 +29,7 @@ pub(crate) const COMPLETE_PREFIX: &str = "complete.";
 pub(crate) const TRUNCATED_PREFIX: &str = "truncated.";
 pub(crate) const LACKS_PREFIX: &str = "lacks.";
 pub(crate) const SWITCHING: &str = "switching";
+pub(crate) const RETURNING: &str = "returning";
 pub const FENCE_PREFIX: &str = "fence.";
 pub const PROMOTED_PREFIX: &str = "promoted.";
 /// The `max.message.bytes` that stops producers at a source. A transaction marker still fits.
@@ -132,6 +133,8 @@ pub struct Link {
     /// While a promotion with a fence or of some topics is unfinished: the state in which the link
     /// goes on. The promotion pauses the link for a moment.
     pub switching: Option<State>,
+    /// A random name of the return that has begun last. No other return may append.
+    pub returning: String,
 }
 
 impl Link {
@@ -170,6 +173,7 @@ impl Link {
             fences: below(FENCE_PREFIX),
             promoted: below(PROMOTED_PREFIX),
             patterns: OnceLock::new(),
+            returning: text(RETURNING),
             switching: keys.get(SWITCHING).map(|name| State::of(name)),
         }
     }

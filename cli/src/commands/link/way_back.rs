@@ -46,10 +46,7 @@ pub(super) fn run(args: &ReturnArgs, here: &mut Cluster, client: &ClientArgs) ->
     let new = done.notes.iter().filter(|it| !plan.notes.contains(it));
     new.for_each(|note| log_notice(note));
     match plan.topics.len() + plan.returned.len() {
-        0 => notice!(
-            "the fence is lifted, and link \"{}\" is following",
-            args.name
-        ),
+        0 => notice!("the fence is lifted"),
         topics => notice!(
             "{} returned to {}, with {} and the positions of {}; clients can write there, and only \
              read here",

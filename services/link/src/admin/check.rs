@@ -7,7 +7,7 @@ use ottla_client::error::{ErrorKind, Outcome};
 use ottla_platform::{now, sleep};
 use ottla_protocol::link::CHECK_SUFFIX;
 
-use super::status::{POLL_INTERVAL, fresh_round};
+use super::status::{POLL_INTERVAL, fresh_round, late_writes};
 use super::{stored, supports_moves};
 use crate::definition::{CHECK, Link, State};
 use crate::differences::{Difference, Kind, Verdict, compare_records};
@@ -31,8 +31,8 @@ pub fn differences(
     Ok(found)
 }
 
-/// Like [`differences`], with the notes and the link's gaps. It first lets the link copy the
-/// latest topics, settings and groups.
+/// Like [`differences`], with the notes, the gaps and the later writes. It first lets the link copy
+/// the latest topics, settings and groups.
 pub fn check(
     here: &mut Cluster,
     name: &str,
@@ -47,8 +47,8 @@ pub fn check(
         }
     }
     let mut found = compare(here, &link, source)?;
-    for gap in stored::gaps(here, name)? {
-        let text = gap.to_string();
+    let gaps = Vec::from_iter(stored::gaps(here, name)?.iter().map(ToString::to_string));
+    for text in [gaps, late_writes(here, &link)?].concat() {
         found.push(Difference::new(
             Verdict::Differs,
             Kind::Records,

@@ -57,9 +57,18 @@ pub fn promote_some(
         Err(error) if error.kind == ErrorKind::NotFound && at_once && !copies.is_empty() => {
             let gaps = stored::gaps(here, name)?;
             release(here, name, selection)?;
+            let unfenced = name.ends_with(RETURNED).then(|| {
+                "the return may have lifted the fence, so the source may take writes too; health \
+                 reports them, and the records that the return has appended"
+                    .to_owned()
+            });
             return Ok(Lacking {
                 partitions: copies.into_keys().map(Progress::unknown).collect(),
-                notes: gaps.iter().map(ToString::to_string).collect(),
+                notes: gaps
+                    .iter()
+                    .map(ToString::to_string)
+                    .chain(unfenced)
+                    .collect(),
             });
         }
         link => link?,
@@ -163,6 +172,10 @@ fn conclude(
         if !last.notes.contains(&difference) {
             last.notes.push(difference);
         }
+    }
+    for topic in stored::copies(here, &format!("{name}{RETURNED}"))?.into_keys() {
+        let note = format!("topic \"{topic}\" was returned to the source, and stays read-only");
+        last.notes.extend(selection.has(&topic).then_some(note));
     }
     let (partitions, notes) = (last.partitions, last.notes);
     if !selection.is_all() {

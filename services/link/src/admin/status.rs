@@ -78,15 +78,8 @@ pub fn status(here: &mut Cluster, name: &str) -> Outcome<Status> {
     };
     if status.link.lacks.is_empty() {
         collect_reports(here, &mut status)?;
-    } else if !status.link.promoted.is_empty() {
-        for broker in here.broker_ids()? {
-            let lines = stored::read(here, Some(broker), name).unwrap_or_default().1;
-            for line in lines {
-                if let Line::Late(note) = line {
-                    status.notes.push(note);
-                }
-            }
-        }
+    } else {
+        status.notes.extend(late_writes(here, &status.link)?);
     }
     status.gaps = stored::gaps(here, name)?;
     let is_noted = |gap: &String| status.notes.iter().any(|note| note.starts_with(gap));
@@ -94,6 +87,22 @@ pub fn status(here: &mut Cluster, name: &str) -> Outcome<Status> {
     let further = Vec::from_iter(gaps.filter(|gap| !is_noted(gap)));
     status.notes.extend(further);
     Ok(status)
+}
+
+/// Returns sentences about the records that the source has gained since a promotion.
+pub(super) fn late_writes(here: &mut Cluster, link: &Link) -> Outcome<Vec<String>> {
+    let mut notes = Vec::new();
+    if !link.promoted.is_empty() {
+        for broker in here.broker_ids()? {
+            let (_, lines) = stored::read(here, Some(broker), &link.name).unwrap_or_default();
+            for line in lines {
+                if let Line::Late(note) = line {
+                    notes.push(note);
+                }
+            }
+        }
+    }
+    Ok(notes)
 }
 
 fn collect_reports(here: &mut Cluster, status: &mut Status) -> Outcome {

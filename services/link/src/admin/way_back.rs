@@ -33,7 +33,7 @@ pub use plan::{ReturnPlan, TopicPlan, plan_return};
 use super::fence::{self, Fences};
 use super::quiet::{self, Ends};
 use super::{Selection, promote, stored};
-use crate::definition::{Link, unproven_mark};
+use crate::definition::{Link, RETURNING, unproven_mark};
 use crate::moved::{Fence, Promoted};
 
 pub struct ReturnOptions {
@@ -84,6 +84,7 @@ pub fn return_topics(
         lifted: Fences::new(),
         checked: plan.checked.clone(),
         is_appending: false,
+        token: u64::from_le_bytes(ottla_platform::random_bytes()).to_string(),
         done: Returned::default(),
     };
     if let Err(error) = run.append() {
@@ -94,7 +95,7 @@ pub fn return_topics(
     let link = stored::existing(here, name)?;
     let planned = plan.topics.iter().map(|topic| topic.name.clone());
     let all = BTreeSet::from_iter(planned.chain(plan.returned.iter().cloned()));
-    let fences = fence::recorded(&link, &all);
+    let fences = fence::recorded(&link, all.iter().chain(&plan.deleted));
     fence::lift(source, &fences)?;
     stored::change_many(here, name, fences.keys().map(|it| Fence::key(it, None)))?;
     if plan.topics.is_empty() {
@@ -124,6 +125,8 @@ struct Run<'a> {
     /// The offsets below which both logs are known to be equal.
     checked: Ends,
     is_appending: bool,
+    /// See [`Link::returning`].
+    token: String,
     done: Returned,
 }
 
@@ -136,6 +139,8 @@ impl Run<'_> {
         if topics.is_empty() {
             return Ok(());
         }
+        let claim = (RETURNING.to_owned(), Some(self.token.clone()));
+        stored::change(self.here, &link.name, [claim])?;
         self.create_partitions()?;
         self.abort_own_transaction()?;
         // The source is checked before the producers here are stopped, and again afterwards.
@@ -155,6 +160,7 @@ impl Run<'_> {
             true => Stage::Appending,
             false => Stage::Equal,
         })?;
+        self.check_is_last()?;
         self.is_appending = true;
         let id = transactional_id(&link.name);
         let ranges = tail::ranges(&theirs, &ours)?;
@@ -184,6 +190,16 @@ impl Run<'_> {
         self.checked = ours;
         self.done.groups = groups::set(self.here, self.source, &topics)?;
         Ok(())
+    }
+
+    /// A run that begins after this check waits until the source's logs stand still.
+    fn check_is_last(&mut self) -> Outcome {
+        match stored::existing(self.here, &self.plan.link.name)?.returning == self.token {
+            true => Ok(()),
+            false => Err(refused(
+                "another `link return` has begun, and continues this one",
+            )),
+        }
     }
 
     fn create_partitions(&mut self) -> Outcome {
@@ -279,6 +295,12 @@ impl Run<'_> {
 
     /// Lets the applications continue here. The records that the source has got do no harm.
     fn undo(&mut self, error: Error) -> Error {
+        if self
+            .check_is_last()
+            .is_err_and(|it| it.reason == Reason::ReturnRefused)
+        {
+            return error;
+        }
         // After an earlier run, the applications may be at the source already.
         self.lifted.retain(|topic, _| self.frozen.contains(topic));
         let existing = self.source.leaders(&self.lifted.keys().cloned().collect());

@@ -33,6 +33,8 @@ pub struct ReturnPlan {
     pub topics: Vec<TopicPlan>,
     /// The topics that an earlier run has returned.
     pub returned: BTreeSet<String>,
+    /// The fenced topics that were deleted here.
+    pub(super) deleted: BTreeSet<String>,
     /// The fences of an unfinished promotion, which are only lifted.
     pub unpromoted: Fences,
     pub groups: Vec<String>,
@@ -136,12 +138,14 @@ pub fn plan_return(
         link,
         topics: Vec::new(),
         returned: BTreeSet::new(),
+        deleted: BTreeSet::new(),
         groups: Vec::new(),
         notes: Vec::new(),
         checked: Ends::new(),
     };
     add_topics(here, source, &theirs, options, &mut plan)?;
-    if plan.topics.is_empty() && plan.returned.is_empty() && plan.unpromoted.is_empty() {
+    let has_fences = !plan.unpromoted.is_empty() || !plan.deleted.is_empty();
+    if plan.topics.is_empty() && plan.returned.is_empty() && !has_fences {
         let what = format!("link \"{name}\" has no promoted topic to return");
         let error = Error::new(Reason::ReturnRefused, ErrorKind::NotFound, what);
         return Err(error.why("a copy has nothing that its source lacks"));
@@ -196,6 +200,16 @@ fn add_topics(
     described.retain(|it| is_candidate(name_of(it)));
     described.sort_by(|a, b| name_of(a).cmp(name_of(b)));
     let mut names = Vec::from_iter(described.iter().map(|it| name_of(it).to_owned()));
+    for topic in link
+        .fences
+        .keys()
+        .filter(|it| is_candidate(it) && !names.contains(it))
+    {
+        plan.notes.push(format!(
+            "topic \"{topic}\" was deleted here; the source keeps it, and its fence is lifted"
+        ));
+        plan.deleted.insert(topic.clone());
+    }
     let marks = stored::marks(here, &names)?;
     let ours = Settings::of(here, &names)?;
     names.retain(|topic| theirs.topics.contains_key(topic));
