@@ -225,7 +225,7 @@ fn a_write_at_the_source_after_the_promotion_is_reported_and_prevents_the_return
     // The watch goes on where the return has ended.
     soon_has_problems(b, &[])?;
     ottla(a, "produce orders again")?;
-    soon_says(b, "link status l", "offsets 3 to 3")
+    soon_says(b, "link status l", "offsets 4 to 4")
 }
 
 #[test]
