@@ -25,6 +25,15 @@ fn the_wheel_of_librdkafka_writes_and_reads() {
     check_wheel("python");
 }
 
+#[test]
+fn a_consumer_that_loses_the_leader_while_it_starts_tries_again() {
+    let read = Shell::new().run(
+        "ottla dev --memory --port 0 --fault api=ListOffsets,close -- \
+         sh -c 'ottla produce orders tea >&2; ottla consume orders -n 1'",
+    );
+    assert_eq!(read, "tea");
+}
+
 /// These tests run in `scripts/test` without arguments, so they need only bash and coreutils.
 mod basic {
     use std::process::Command;

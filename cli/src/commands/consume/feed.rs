@@ -190,10 +190,17 @@ fn choose(feed: &Feed, reader: &mut Reader) -> Outcome<Outcome> {
     let topics = feed.topics.iter().cloned().collect();
     let mut backoff = Backoff::within(cluster.timeout());
     let (spans, leaders) = loop {
-        let leaders = cluster.leaders(&topics)?;
-        let next = feed.start.offsets(cluster, &leaders, &partitions)?;
-        let stop = feed.stop_offsets(cluster, &leaders, &partitions)?;
-        let spans = spans(&partitions, &leaders, &next, &stop);
+        let mut look_up = || {
+            let leaders = cluster.leaders(&topics)?;
+            let next = feed.start.offsets(cluster, &leaders, &partitions)?;
+            let stop = feed.stop_offsets(cluster, &leaders, &partitions)?;
+            Ok::<_, Fault>((spans(&partitions, &leaders, &next, &stop), leaders))
+        };
+        let (spans, leaders) = match look_up() {
+            // The metadata names a leader that has just failed until it is replaced.
+            Err(fault) if fault.exit == Exit::Unreachable && backoff.wait() => continue,
+            found => found?,
+        };
         // A broker that has just started may not lead all of its partitions yet.
         if spans.len() == partitions.len() || !backoff.wait() {
             break (spans, leaders);
