@@ -131,7 +131,9 @@ impl PlainWriter {
                         failure = Some(error);
                         continue;
                     }
-                    Err(error) if is_too_large(&error) && self.shrink(&at, &batches[&at]) => {}
+                    Err(error)
+                        if is_too_large(&error)
+                            && self.shrink(&at, records[&at], &batches[&at]) => {}
                     Err(error) => return Err(cluster.lacking(error, "WRITE", &at.0)),
                 }
                 batches.remove(&at);
@@ -169,16 +171,21 @@ impl PlainWriter {
     }
 
     /// Makes the topic's next batch smaller than `rejected`. Returns false if that is impossible.
-    fn shrink(&mut self, at: &At, rejected: &Batch) -> bool {
+    fn shrink(&mut self, at: &At, records: &[Record], rejected: &Batch) -> bool {
         if rejected.records > 1 {
             self.batch_bytes
                 .insert(at.0.clone(), rejected.uncompressed_bytes / 2);
             return true;
         }
-        // The record's first producer may have compressed it. Every client reads gzip.
-        let is_compressed = rejected.bytes.len() < rejected.uncompressed_bytes / 2;
-        let before = self.compressions.insert(at.0.clone(), Compression::Gzip);
-        !is_compressed && before != Some(Compression::Gzip)
+        // The record's first producer has used the codec with which it fits, or none.
+        for codec in Compression::ALL {
+            self.compressions.insert(at.0.clone(), codec);
+            let again = self.first_batch(at, &records[..1]);
+            if again.is_ok_and(|it| it.bytes.len() < rejected.bytes.len()) {
+                return true;
+            }
+        }
+        false
     }
 
     /// Makes one attempt for each batch. Returns its base offset or its error.

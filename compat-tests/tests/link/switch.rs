@@ -1,5 +1,7 @@
 //! Tests promotions behind a fence and of some topics, the watch of the source, and the return.
 
+use rand::rngs::StdRng;
+use rand::{RngCore as _, SeedableRng as _};
 use rdkafka::{Offset, TopicPartitionList};
 
 use super::*;
@@ -131,9 +133,18 @@ fn topics_move_from_apache_kafka_behind_a_fence_and_return_with_their_offsets() 
         ensure!(!records.iter().any(has_key), "the tombstone is still there");
         Ok(())
     })?;
-    client::change(b, "later", 0, "a=1")?;
     let open = transactions(b, "deals")?;
     commit(b, "billing", "deals", 9)?;
+    // A record that just fits does not fit with the codec of the batches before it.
+    let mut noise = vec![0; 1_048_480];
+    StdRng::seed_from_u64(1).fill_bytes(&mut noise);
+    for (value, codec) in [(&[0; 900][..], "gzip"), (&noise, "none")] {
+        let settings = [
+            ("compression.type", codec),
+            ("message.max.bytes", "2000000"),
+        ];
+        client::produce(b, "later", 0, &[client::value_record(value)], &settings)?;
+    }
     let is_frozen = || soon_says(b, "topic config deals", "+returned");
     commit_during(
         b,
@@ -143,6 +154,7 @@ fn topics_move_from_apache_kafka_behind_a_fence_and_return_with_their_offsets() 
     )?;
     assert_same_log(a, b, "deals")?;
     assert_same_log(a, b, "later")?;
+    soon_says(b, "link check l --records", "\"deals\" is not compared")?;
     assert!(values(a, "deals")?.ends_with("committed open"));
     let last_of = |key: &[u8]| -> Result<Option<Vec<u8>>> {
         let mut records = committed_records(a, "state")?.into_iter();

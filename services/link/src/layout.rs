@@ -143,10 +143,14 @@ impl Layout {
         known.or_else(|| self.wrong_cluster(link)).or_else(|| {
             // Topics in Kafka before 2.8 have no id, and get one when the cluster is upgraded.
             let is_of = |id| copy.mark() == mark(&link.name, id);
+            let is_released_next =
+                link.switching.is_some() && link.promoted.contains_key(&copy.name);
             let cause = match self.topics.get(&copy.name) {
                 // A user who can set `ottla.mirror.of` must not be able to read other topics with
                 // the link's credentials.
-                _ if !link.matches(&copy.name) => "the topic does not match the link's --topics",
+                _ if !link.matches(&copy.name) && !is_released_next => {
+                    "the topic does not match the link's --topics"
+                }
                 Some(topic) if is_of(topic.id) || is_of(TopicId::ZERO) => return None,
                 Some(_) if copy.mark() == unproven_mark(&link.name) => {
                     "the copy has not been compared with the source's topic: create the link again"

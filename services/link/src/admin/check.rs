@@ -11,6 +11,7 @@ use super::status::{POLL_INTERVAL, fresh_round, late_writes};
 use super::{stored, supports_moves};
 use crate::definition::{CHECK, Link, State};
 use crate::differences::{Difference, Kind, Verdict, compare_records};
+use crate::moved::Promoted;
 use crate::report::CheckLine;
 
 /// The comparison sends several requests for each of the source's groups.
@@ -68,10 +69,26 @@ pub fn check_records(
     let link = stored::existing(here, name)?;
     let mut topics = stored::copies(here, name)?;
     if link.state.has_ended() {
-        topics.extend(link.followed);
+        topics.extend(link.followed.clone());
     }
-    topics.extend(link.promoted);
+    topics.extend(link.promoted.clone());
     let mut found = Vec::new();
+    topics.retain(|topic, _| {
+        let is_returned = Promoted::of(&link, topic).is_some_and(|it| it.is_returned);
+        if is_returned {
+            let text = format!(
+                "topic \"{topic}\" is not compared: it was returned, so the source has only its \
+                 committed records"
+            );
+            found.push(Difference::new(
+                Verdict::Note,
+                Kind::Records,
+                Some(topic),
+                &text,
+            ));
+        }
+        !is_returned
+    });
     for some in Vec::from_iter(topics.into_keys()).chunks(stored::TOPICS_PER_REQUEST) {
         found.extend(compare_records(source, here, some)?);
     }

@@ -94,7 +94,7 @@ impl Job for Watch {
         run.late_writes.lock().clone_from(&sentences);
         match sentences.is_empty() {
             true => Ok(Next::Succeeded(interval.max(elapsed(began) * 2))),
-            false => Err(written(&link.name, self.late.keys())),
+            false => Err(written(&link, self.late.keys())),
         }
     }
 
@@ -113,17 +113,26 @@ fn watched(run: &Run, link: &Link) -> BTreeMap<String, Promoted> {
     all.collect()
 }
 
-fn written<'a>(link: &str, partitions: impl Iterator<Item = &'a At>) -> Failure {
+fn written<'a>(link: &Link, partitions: impl Iterator<Item = &'a At>) -> Failure {
+    let name = &link.name;
     let topics = BTreeSet::from_iter(partitions.map(|at| at.0.as_str()));
+    let has_appended = |topic: &&str| Promoted::of(link, topic).is_some_and(|it| it.has_appended);
+    let hint = match topics.iter().any(has_appended) {
+        true => format!(
+            "an unfinished return may have appended them; `ottla link return {name}` tells whether \
+             the source has others"
+        ),
+        false => format!(
+            "`ottla link status {name}` has their offsets; move their producer, send them again, \
+             and delete the link"
+        ),
+    };
     let topics = Vec::from_iter(topics).join(", ");
     Failure {
         kind: FailureKind::Permanent,
         id: Reason::SourceWritten.id(),
         cause: format!("the source has records that were not copied, in: {topics:.300}"),
-        hint: Some(format!(
-            "`ottla link status {link}` has their offsets; move their producer, send them again, \
-             and delete the link"
-        )),
+        hint: Some(hint),
     }
 }
 
