@@ -49,7 +49,10 @@ fn a_producer_waits_through_a_restart_and_a_restore_in_two_parts() -> Result<()>
     ))?;
     ensure!(!asked.status.success(), "{}", asked.all());
     reports(&broker, "awaits_restore", true)?;
-    eventually(|| at(&broker, "backup restore --exclude a"))?;
+    // A topic with another id than the archived one may have been created by a client.
+    let said = eventually(|| at(&broker, "backup restore --exclude a"))?;
+    ensure!(said.contains("clients go on waiting"), "{said}");
+    at(&broker, "backup release")?;
     reports(&broker, "awaits_restore", false)?;
     producer.flush(TIMEOUT)?;
     let read = at(&broker, "consume b -e")?;
