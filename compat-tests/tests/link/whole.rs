@@ -196,7 +196,7 @@ fn a_check_finds_members_transactions_and_other_records() -> Result<()> {
     ottla(a, "produce t there")?;
     soon_finds(b, "l", 8, "differs:records")?;
     ottla(b, "link promote l --now; produce t here")?;
-    soon_finds(b, "l", 0, "")?;
+    soon_finds(b, "l", 8, "differs:records")?;
     soon_says(
         b,
         "link check l --records",
