@@ -63,6 +63,17 @@ impl PartitionPosition {
         self.start.max(self.compacted_to)
     }
 
+    /// Whether the log has the same mirror epoch at `end`, and has had neither a failback nor an
+    /// unsafe election since. The gaps that it has copied from its source then hide no truncation.
+    fn is_in_same_mirror(&self, answer: &CutPosition) -> bool {
+        let (epoch, bounds) = (LeaderEpoch(self.epoch), &answer.bounds);
+        let failback = epoch.of_other_kind().and_then(LeaderEpoch::of_other_kind);
+        epoch.is_of_mirror()
+            && answer.epoch == self.epoch
+            && bounds.last_epoch.is_some_and(|last| Some(last) < failback)
+            && bounds.unsafe_epoch <= Some(epoch)
+    }
+
     /// `answer` is the leader's answer for the offset `end`.
     fn continuity(&self, answer: &CutPosition) -> Continuity {
         let bounds = &answer.bounds;
@@ -74,6 +85,9 @@ impl PartitionPosition {
             log.epochs = Epochs::OfLastRecord(LeaderEpoch(answer.epoch));
             // Every committed record is in the log of the leader that wrote the last one.
             log.leader_epoch = bounds.last_epoch;
+            if self.is_in_same_mirror(answer) {
+                log.compacted_to = Offset(bounds.cleaned_to);
+            }
         } else {
             log.leader_epoch = Some(LeaderEpoch(answer.epoch));
         }
@@ -412,6 +426,35 @@ mod tests {
             });
             answer.epoch = 3;
             assert_eq!(in_doubt_from(&answer), expected);
+        }
+    }
+
+    #[test]
+    fn the_compaction_of_a_source_hides_no_truncation_of_its_mirror() {
+        let copied = LeaderEpoch::FIRST_OF_MIRROR;
+        let elected = copied.successor();
+        let promoted = copied.of_other_kind().unwrap();
+        let failed_back = promoted.of_other_kind().unwrap();
+        let read = PartitionPosition {
+            start: 5,
+            end: 20,
+            epoch: copied.0,
+            ..PartitionPosition::default()
+        };
+        for (last_epoch, unsafe_epoch, cleaned_to, expected) in [
+            (elected, None, 20, None),
+            (promoted, None, 20, None),
+            (elected, None, 21, Some(5)),
+            (elected, Some(elected), 20, Some(5)),
+            (failed_back, None, 20, Some(5)),
+        ] {
+            let mut answer = trimmed_at_end(|it| {
+                (it.log_start, it.compacted_to, it.cleaned_to) = (5, 21, cleaned_to);
+                (it.last_epoch, it.unsafe_epoch) = (Some(last_epoch), unsafe_epoch);
+            });
+            answer.epoch = copied.0;
+            let found = read.in_doubt_from(&answer, "t").unwrap();
+            assert_eq!(found, expected, "{:?}", answer.bounds);
         }
     }
 }

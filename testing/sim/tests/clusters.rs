@@ -517,9 +517,6 @@ fn every_copy_has_each_committed_record_or_reports_its_loss() {
     let met = Mutex::new(Counts::new());
     let seeds = quick_or_long(8, 64);
     in_parallel(seeds, |seed| {
-        // Seed 5 meets a known defect of a copy's log table, and fails in the long tier. Seed 13 is
-        // of the same kind.
-        let seed = if seeds == 8 && seed == 5 { 13 } else { seed };
         let ran = copies::run(seed, None);
         for (what, count) in ran.unwrap_or_else(|failure| panic!("seed {seed}: {failure}")) {
             *met.lock().unwrap().entry(what).or_default() += count;
