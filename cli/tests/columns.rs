@@ -20,7 +20,8 @@ fn records_of_confluents_serializers_have_the_same_values_in_pyarrow_duckdb_and_
     let folder = tempfile::tempdir().unwrap();
     let broker = Broker::start_with(&folder.path().join("data"), free_port());
     let sh = Shell { broker, folder };
-    sh.run("for t in avro proto json empty; do create $t -p 1; done");
+    // The samples have timestamps of 1970, so the first retention check would delete them.
+    sh.run("for t in avro proto json empty; do create $t -p 1 -c retention.ms=-1; done");
     sh.run(&python("python", "produce.py"));
     sh.tells(
         0,
