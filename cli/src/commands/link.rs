@@ -160,7 +160,13 @@ pub(crate) fn run(command: &LinkCommand, client: &ClientArgs) -> Outcome {
         LinkCommand::List => {
             let names = admin::names(here)?;
             let all = names.iter().map(|name| admin::status(here, name));
-            summary(&all.collect::<Result<Vec<_>, _>>()?).print(client.output);
+            let all = all.collect::<Result<Vec<_>, _>>()?;
+            summary(&all).print(client.output);
+            for Status { link, .. } in &all {
+                for note in link.move_notes() {
+                    notice!("link \"{}\": {note}", link.name);
+                }
+            }
         }
         LinkCommand::Status(Named { name }) => show(&admin::status(here, name)?, client.output),
         LinkCommand::Pause(Named { name }) => {

@@ -98,7 +98,10 @@ fn topics_move_from_apache_kafka_behind_a_fence_and_return_with_their_offsets() 
     assert!(is_writable(a, "deals")? && is_writable(a, "open")?);
     assert!(!is_writable(b, "deals")?);
 
-    let is_fenced = || soon_says(a, "acl list", "DENY");
+    let is_fenced = || {
+        soon_says(a, "acl list", "DENY")?;
+        soon_says(b, "link check l", "neither cluster takes its writes")
+    };
     commit_during(
         b,
         "link promote l --fence --yes --topics deals",
@@ -232,6 +235,7 @@ fn a_write_at_the_source_after_the_promotion_is_reported_and_prevents_the_return
         "read-only for its return",
     )?;
     soon_says(b, "link status l", "returned to the source: orders")?;
+    soon_says(b, "link list", "returned to the source: orders")?;
     ottla(b, "link promote l+returned --now")?;
     assert!(is_writable(b, "orders")?);
     // The watch goes on where the return has ended.

@@ -48,6 +48,8 @@ pub enum Kind {
     /// A topic that is written at the source.
     Writer,
     Transaction,
+    /// A topic that is fenced at the source, but not promoted.
+    Fence,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -192,6 +194,7 @@ fn run<'a>(
         it.transactions(&ends)
     });
     check.part(Kind::Writer, "recent writes", |it| it.writers(&ends));
+    check.unfinished_fences();
     Ok(check.list.finish())
 }
 

@@ -117,15 +117,17 @@ impl Promoted {
 }
 
 impl Link {
+    /// Returns the topics that are fenced at the source, and are still copies here.
+    pub(crate) fn unpromoted_fences(&self) -> impl Iterator<Item = &str> {
+        let topics = self.fences.keys().map(String::as_str);
+        topics.filter(|topic| !self.promoted.contains_key(*topic))
+    }
+
     /// Returns sentences about the topics that are fenced but not promoted, or that were returned.
     pub fn move_notes(&self) -> Vec<String> {
         let name = &self.name;
         let mut notes = Vec::new();
-        let fenced = self
-            .fences
-            .keys()
-            .filter(|it| !self.promoted.contains_key(*it));
-        let fenced = Vec::from_iter(fenced.map(String::as_str)).join(", ");
+        let fenced = Vec::from_iter(self.unpromoted_fences()).join(", ");
         if !fenced.is_empty() {
             notes.push(format!(
                 "a promotion has fenced these topics at the source, and has not finished: \

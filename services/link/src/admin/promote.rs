@@ -135,7 +135,7 @@ fn lasting_differences(
     let mut found = differences(here, name, source)?;
     found.retain(|one| {
         let is_settled = match one.kind {
-            Kind::Records | Kind::Transaction => true,
+            Kind::Records | Kind::Transaction | Kind::Fence => true,
             Kind::Writer => is_fenced,
             Kind::Group => is_fenced && one.topic.is_some(),
             _ => false,

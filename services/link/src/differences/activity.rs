@@ -102,6 +102,16 @@ impl Check<'_> {
         Ok(())
     }
 
+    pub(super) fn unfinished_fences(&mut self) {
+        for topic in self.link.unpromoted_fences() {
+            let text = format!(
+                "a promotion has fenced topic \"{topic}\" and has not finished, so neither cluster \
+                 takes its writes"
+            );
+            (self.list).add(Verdict::Differs, Kind::Fence, Some(topic), &text);
+        }
+    }
+
     /// A topic differs only if it grows during the comparison. Earlier writes are copied, and their
     /// producers may have stopped.
     pub(super) fn writers(&mut self, before: &Offsets) -> Outcome {
