@@ -221,8 +221,9 @@ impl Remote {
             error.to_string()
         };
         let what = format!("lost the connection to {}", self.address);
+        let cause = if waited { "be slow" } else { "have stopped" };
         let hint = format!(
-            "the broker may have stopped, or this port expects a security.protocol other than {}",
+            "the broker may {cause}, or this port expects a security.protocol other than {}",
             self.protocol
         );
         Error::new(Reason::ConnectionLost, ErrorKind::Unavailable, what)

@@ -245,6 +245,38 @@ fn a_write_at_the_source_after_the_promotion_is_reported_and_prevents_the_return
 }
 
 #[test]
+fn markers_at_the_source_are_reported_before_they_prevent_a_return() -> Result<()> {
+    let (source, copy) = (Broker::start_ours(quick)?, Broker::start_ours(quick)?);
+    let (a, b) = (source.bootstrap(), copy.bootstrap());
+    ottla(a, "topic create deals -p 1")?;
+    let producer = transactions(a, "deals")?;
+    producer.commit_transaction(TIMEOUT)?;
+    ottla(b, &format!("link create l --from {a} --topics .*"))?;
+    ottla(b, "link promote l --fence --yes; link check l")?;
+    soon_says(b, "link return l", "first stop every producer")?;
+
+    producer.begin_transaction()?;
+    let record = BaseRecord::to("deals").key("k").payload(LONG_VALUE);
+    producer.send(record).map_err(|(error, _)| error)?;
+    producer.flush(TIMEOUT)?;
+    producer.abort_transaction(TIMEOUT)?;
+    soon_says(b, "link status l", "added markers to topic \"deals\"")?;
+    assert_eq!(attempt(b, "link check l")?.status.code(), Some(8));
+    soon_has_problems(b, &[])?;
+
+    ottla(b, "produce deals here")?;
+    refused(b, "link return l --yes", "used up at the source")?;
+    ottla(a, "topic delete deals --yes")?;
+    eventually(|| {
+        let said = attempt(b, "link status l")?.all();
+        ensure!(!said.contains("added markers"), "{said}");
+        Ok(())
+    })?;
+    ottla(b, "link return l --yes")?;
+    assert_same_log(a, b, "deals")
+}
+
+#[test]
 fn a_return_keeps_a_rewound_position_and_refuses_a_topic_that_was_created_again() -> Result<()> {
     let (source, copy) = (Broker::start_ours(quick)?, Broker::start_ours(quick)?);
     let (a, b) = (source.bootstrap(), copy.bootstrap());

@@ -100,7 +100,8 @@ fn show_plan(plan: &FencePlan, is_carried_out: bool, output: OutputFormat) {
     if plan.fences.values().any(|fence| !fence.has_acl) {
         log_notice(
             "where there is no ACL, records of up to ten bytes pass, and each attempt of a \
-             transactional producer adds a marker; `link return` refuses a log that has grown",
+             transactional producer adds a marker; stop such producers first, because `link \
+             return` refuses a log that has grown",
         );
     }
     plan.warnings.iter().for_each(|it| log_notice(it));

@@ -90,20 +90,15 @@ pub fn return_topics(
     if let Err(error) = run.append() {
         return Err(run.undo(error));
     }
-    run.record(|_| Stage::Returned)?;
-    let Run { mut done, .. } = run;
-    let link = stored::existing(here, name)?;
-    let planned = plan.topics.iter().map(|topic| topic.name.clone());
-    let all = BTreeSet::from_iter(planned.chain(plan.returned.iter().cloned()));
-    let fences = fence::recorded(&link, all.iter().chain(&plan.deleted));
-    fence::lift(source, &fences)?;
-    stored::change_many(here, name, fences.keys().map(|it| Fence::key(it, None)))?;
-    if plan.topics.is_empty() {
-        // Consumers that were still running here may have committed since the first run.
-        done.groups = groups::advance(here, source, &all)?;
-    }
-    done.notes.extend(groups::still_active(here, &all)?);
-    Ok(done)
+    let state = "the source has all records, but may still be fenced; repeat the command";
+    run.finish().map_err(|error| with_state(error, state))
+}
+
+/// Adds to an error's hint where the applications can write now.
+fn with_state(error: Error, state: &str) -> Error {
+    let parts = error.hint.as_deref().into_iter().chain([state]);
+    let hint = Vec::from_iter(parts).join("; ");
+    error.hint(hint)
 }
 
 #[derive(PartialEq, Eq)]
@@ -190,6 +185,25 @@ impl Run<'_> {
         self.checked = ours;
         self.done.groups = groups::set(self.here, self.source, &topics)?;
         Ok(())
+    }
+
+    /// Records the topics as returned, and lifts their fences.
+    fn finish(mut self) -> Outcome<Returned> {
+        self.record(|_| Stage::Returned)?;
+        let (here, source, plan, mut done) = (self.here, self.source, self.plan, self.done);
+        let name = &plan.link.name;
+        let link = stored::existing(here, name)?;
+        let planned = plan.topics.iter().map(|topic| topic.name.clone());
+        let all = BTreeSet::from_iter(planned.chain(plan.returned.iter().cloned()));
+        let fences = fence::recorded(&link, all.iter().chain(&plan.deleted));
+        fence::lift(source, &fences)?;
+        stored::change_many(here, name, fences.keys().map(|it| Fence::key(it, None)))?;
+        if plan.topics.is_empty() {
+            // Consumers that were still running here may have committed since the first run.
+            done.groups = groups::advance(here, source, &all)?;
+        }
+        done.notes.extend(groups::still_active(here, &all)?);
+        Ok(done)
     }
 
     /// A run that begins after this check waits until the source's logs stand still.
@@ -299,7 +313,11 @@ impl Run<'_> {
             .check_is_last()
             .is_err_and(|it| it.reason == Reason::ReturnRefused)
         {
-            return error;
+            // Either another run has taken over, or this one could not store its claim.
+            return match self.frozen.is_empty() {
+                true => with_state(error, "this run has stopped no producer"),
+                false => error,
+            };
         }
         // After an earlier run, the applications may be at the source already.
         self.lifted.retain(|topic, _| self.frozen.contains(topic));
@@ -331,9 +349,7 @@ impl Run<'_> {
                 cause.summary()
             ));
         }
-        let hint = error.hint.iter().cloned().chain([state]);
-        let hint = Vec::from_iter(hint).join("; ");
-        error.hint(hint)
+        with_state(error, &state)
     }
 }
 

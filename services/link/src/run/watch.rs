@@ -1,9 +1,10 @@
 //! Watches the source's topics after their promotion, until the link is deleted. One broker does
 //! this for the cluster.
 //!
-//! A record that arrives there is in no copy, so it is reported. A source that does not answer is
-//! not, because it may have been shut down. Consumers of fenced topics go on at the source until
-//! their address changes, so the positions that they commit there are still copied.
+//! A record that arrives there is in no copy, so health fails. A marker only hinders a return, so
+//! the status names it. A source that does not answer is not reported, because it may have been
+//! shut down. Consumers of fenced topics go on at the source until their address changes, so the
+//! positions that they commit there are still copied.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -41,6 +42,8 @@ struct Watch {
     positions: BTreeMap<String, BTreeMap<At, i64>>,
     /// The partitions with later records, and the range of their offsets.
     late: BTreeMap<At, (i64, i64)>,
+    /// The topics in which later markers have used up offsets.
+    marked: BTreeSet<String>,
 }
 
 pub(super) fn start(run: &Arc<Run>) -> JobHandle {
@@ -51,6 +54,7 @@ pub(super) fn start(run: &Arc<Run>) -> JobHandle {
         cleared: BTreeMap::new(),
         positions: BTreeMap::new(),
         late: BTreeMap::new(),
+        marked: BTreeSet::new(),
     };
     let reporter = run.reporter("watching the source after the promotion", &run.name);
     super::start_alone("link-watch", reporter, watch)
@@ -83,16 +87,23 @@ impl Job for Watch {
                 LATE_INTERVAL
             }
         };
-        let sentences =
-            Vec::from_iter(self.late.iter().map(|((topic, partition), (from, end))| {
-                format!(
-                    "{topic}-{partition} has records at the source that were not copied before the \
+        let sentences = self.late.iter().map(|((topic, partition), (from, end))| {
+            format!(
+                "{topic}-{partition} has records at the source that were not copied before the \
                  promotion: offsets {from} to {}",
-                    end - 1
-                )
-            }));
-        run.late_writes.lock().clone_from(&sentences);
-        match sentences.is_empty() {
+                end - 1
+            )
+        });
+        let marked = self.marked.iter().filter(|it| topics.contains_key(*it));
+        let markers = marked.map(|topic| {
+            format!(
+                "a transactional producer has added markers to topic \"{topic}\" at the source \
+                 since the promotion; no record is missing, but if this cluster uses those \
+                 offsets, a return needs the topic deleted at the source"
+            )
+        });
+        *run.late_writes.lock() = sentences.chain(markers).collect();
+        match self.late.is_empty() {
             true => Ok(Next::Succeeded(interval.max(elapsed(began) * 2))),
             false => Err(written(&link, self.late.keys())),
         }
@@ -123,8 +134,9 @@ fn written<'a>(link: &Link, partitions: impl Iterator<Item = &'a At>) -> Failure
              the source has others"
         ),
         false => format!(
-            "`ottla link status {name}` has their offsets; move their producer, send them again, \
-             and delete the link"
+            "`ottla link status {name}` has their offsets; move their producer and send them \
+             again; then delete the link, or to keep the way back, delete these topics at the \
+             source"
         ),
     };
     let topics = Vec::from_iter(topics).join(", ");
@@ -177,6 +189,10 @@ impl Watch {
         let mut leaders = layout.leaders();
         leaders.retain(|at, leader| *leader >= 0 && copied_to(at).is_some());
         let ends = source.list_offsets_at(&leaders, &leaders.keys().cloned().collect(), LATEST)?;
+        // A topic may have been deleted at the source, and created again.
+        self.cleared.retain(|at, cleared| {
+            layout.topics.contains_key(&at.0) && ends.get(at).is_none_or(|end| end >= cleared)
+        });
         let mut grown = BTreeMap::new();
         for (at, end) in &ends {
             let from = copied_to(at)
@@ -193,6 +209,7 @@ impl Watch {
         grown.retain(|at, _| !copies.contains_key(&at.0));
         self.late
             .retain(|at, _| layout.topics.contains_key(&at.0) && !copies.contains_key(&at.0));
+        self.cleared.retain(|at, _| !copies.contains_key(&at.0));
         let starts =
             source.list_offsets_at(&leaders, &grown.keys().cloned().collect(), EARLIEST)?;
         let found = source.first_records(&leaders, &grown)?;
@@ -204,6 +221,12 @@ impl Watch {
                 Some(Found::At(_)) | None => drop(self.late.insert(at.clone(), (from, ends[&at]))),
             }
         }
+        let has_markers = |(at, cleared): &(&At, &i64)| {
+            // An unfinished return writes markers itself.
+            topics.get(&at.0).is_some_and(|it| !it.has_appended) && copied_to(at) < Some(**cleared)
+        };
+        let marked = self.cleared.iter().filter(has_markers);
+        self.marked = marked.map(|(at, _)| at.0.clone()).collect();
         Ok(())
     }
 

@@ -170,12 +170,14 @@ pub fn plan_return(
     plan.groups = groups::check(here, source, &names)?;
     count_tails(here, source, &their_ends, &our_ends, options, &mut plan)?;
     let writable = writable(source, &existing)?;
-    let is_closed = |it: &&TopicPlan| it.new.is_none() && !writable.contains(&it.name);
-    let has_acl = |it: &&TopicPlan| it.fence.as_ref().is_some_and(|fence| fence.has_acl);
-    if plan.topics.iter().filter(has_acl).any(|it| is_closed(&it)) {
+    let keeps_acl = |it: &TopicPlan| {
+        writable.contains(&it.name) && it.fence.as_ref().is_some_and(|fence| fence.has_acl)
+    };
+    if (plan.topics.iter()).any(|it| it.new.is_none() && !keeps_acl(it)) {
         plan.notes.push(
-            "the fence's ACL stops this user too, so it is lifted before the records are appended; \
-             a producer that writes to the source then makes the return fail"
+            "the source is not fenced while the records are appended, so first stop every \
+             producer that still sends there; its records would take their offsets, and the \
+             return would fail"
                 .to_owned(),
         );
     }
