@@ -1202,7 +1202,10 @@ fn the_lag_counts_the_records_that_the_copy_refuses() -> Result<()> {
     let _copy = Broker::start(full)?;
     ottla(a, "produce t b c d")?;
     soon_says(b, "link status l", "is full")?;
-    soon_says(b, "link list -o ndjson", r#""lag":3"#)
+    soon_says(b, "link list -o ndjson", r#""lag":3"#)?;
+    let promote = "link promote l --fence --yes --timeout 2s";
+    refused(b, promote, "remove the cause")?;
+    ottla(a, "produce t longer-than-the-fence-allows").map(drop)
 }
 
 #[test]

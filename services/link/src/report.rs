@@ -33,7 +33,7 @@ pub(crate) enum Line {
     Round(Round),
     /// A note about something that the link does not copy.
     Note(String),
-    /// A sentence about records that the source has gained since the promotion.
+    /// A sentence about records or markers that the source has gained since the promotion.
     Late(String),
     /// The broker is currently writing to this cluster for the link.
     Writing,
@@ -182,6 +182,25 @@ impl Progress {
         self.health = Health::Well;
     }
 
+    /// Records a fetch whose write has failed. The lag counts its records too. A write that times
+    /// out on a slow disk is usually stored, so a promotion needs this round's `source_end`.
+    pub(crate) fn note_unwritten(&mut self, end: i64, source_end: i64, round: i64, now_ms: i64) {
+        self.end = Some(end);
+        self.source_end = self.source_end.max(Some(source_end));
+        self.answered_ms = Some(now_ms);
+        self.round = round;
+    }
+
+    /// Whether the copy has what the source had in sync round `round`. `goal` keeps that offset, so
+    /// that the source's later records do not count.
+    pub(crate) fn has_reached(&self, round: i64, goal: &mut Option<i64>) -> bool {
+        if self.round < round {
+            return false;
+        }
+        *goal = goal.or(self.source_end);
+        self.end >= *goal
+    }
+
     /// Records a failure. Returns whether it differs from the previous one.
     pub fn fail(&mut self, health: Health, cause: &str, now_ms: i64) -> bool {
         let is_known = self
@@ -238,5 +257,21 @@ pub(crate) fn stopped(cause: impl Into<String>, hint: impl Into<String>) -> Fail
         id: Reason::LinkStopped.id(),
         cause: cause.into(),
         hint: Some(hint.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_whose_writes_all_time_out_reaches_the_end_of_a_round() {
+        let (mut progress, mut goal) = (Progress::default(), None);
+        let fetches = [(0, 10, 1), (10, 20, 2), (15, 25, 2), (20, 30, 2)];
+        let reached = fetches.map(|(end, source_end, round)| {
+            progress.note_unwritten(end, source_end, round, 0);
+            progress.has_reached(2, &mut goal)
+        });
+        assert_eq!(reached, [false, false, false, true]);
     }
 }

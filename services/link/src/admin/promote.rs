@@ -20,6 +20,7 @@ use ottla_protocol::link::RETURNED;
 pub(super) use fenced::withdraw;
 pub use fenced::{FencePlan, plan_fence, promote_fenced};
 
+use super::quiet::WaitNotice;
 use super::status::{POLL_INTERVAL, Status, fresh_round, halt, status, wait};
 use super::{Selection, differences, require_moves, state, stored};
 use crate::definition::{Keys, LACKS_PREFIX, Link, SWITCHING, State};
@@ -345,6 +346,7 @@ fn reach_ends(here: &mut Cluster, name: &str, selection: &Selection, round: i64)
     let mut goals = BTreeMap::new();
     let mut before = Vec::new();
     let mut moved_at = now();
+    let mut notice = WaitNotice::new();
     loop {
         let status = status(here, name)?;
         let mut short = Vec::new();
@@ -353,25 +355,22 @@ fn reach_ends(here: &mut Cluster, name: &str, selection: &Selection, round: i64)
             .iter()
             .filter(|one| one.health != Health::Stopped && selection.has(&one.at.0))
         {
-            if one.round < round || one.end < *goals.entry(one.at.clone()).or_insert(one.source_end)
-            {
+            if !one.has_reached(round, goals.entry(one.at.clone()).or_default()) {
                 short.push((one.at.clone(), one.end));
             }
         }
         let Some(((topic, partition), _)) = short.first() else {
             return Ok(());
         };
+        let is_behind = |cause: &str| format!("{topic}-{partition} is behind: {cause}");
+        let error = status.last_error();
+        notice.log(here, &is_behind(error.unwrap_or("the link is copying it")));
         if short != before {
-            before = short;
+            before = short.clone();
             moved_at = now();
         } else if elapsed(moved_at) >= here.timeout() {
-            let cause = status
-                .last_error()
-                .unwrap_or("no records were copied within --timeout");
-            return Err(behind(
-                name,
-                &format!("{topic}-{partition} is behind: {cause}"),
-            ));
+            let cause = error.unwrap_or("no records were copied within --timeout");
+            return Err(behind(name, &is_behind(cause)));
         }
         sleep(POLL_INTERVAL);
     }

@@ -1,7 +1,7 @@
 //! Waits until topics whose producers are refused have their final end offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::{At, Found};
@@ -16,10 +16,24 @@ pub(super) type Ends = BTreeMap<At, i64>;
 /// The time in which no record may arrive. It covers the appends that a leader had accepted
 /// before it learned of the change.
 const INTERVAL: Duration = Duration::from_millis(150);
-/// The time after which the user is told what the command waits for.
 const NOTICE_AFTER: Duration = Duration::from_secs(3);
 const OPEN_STATES: [&str; 3] = ["Ongoing", "PrepareCommit", "PrepareAbort"];
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
+/// Tells the user once what a command waits for, if the wait is not short.
+pub(super) struct WaitNotice(Option<Instant>);
+
+impl WaitNotice {
+    pub(super) fn new() -> WaitNotice {
+        WaitNotice(Some(now() + NOTICE_AFTER))
+    }
+
+    pub(super) fn log(&mut self, cluster: &Cluster, cause: &str) {
+        if self.0.take_if(|due| now() >= *due).is_some() {
+            cluster.log_notice(&format!("waiting, because {cause}"));
+        }
+    }
+}
 
 /// Returns the end offsets once the transactions in the topics have ended, all of their records are
 /// replicated, and no more arrive. Fails after `wait`.
@@ -31,7 +45,7 @@ pub(super) fn ends(
     let began = now();
     let mut last = None;
     let mut awaited = None;
-    let mut has_told = false;
+    let mut notice = WaitNotice::new();
     loop {
         let (ends, cause) = match sample(cluster, topics, &mut awaited, last.as_ref()) {
             Ok((ends, None)) if last.is_some() => return Ok(ends),
@@ -47,11 +61,8 @@ pub(super) fn ends(
                     Error::new(Reason::WritesNotStopped, ErrorKind::Conflict, what).why(cause),
                 );
             }
-            Some(cause) if !has_told && elapsed(began) >= NOTICE_AFTER => {
-                cluster.log_notice(&format!("waiting, because {cause}"));
-                has_told = true;
-            }
-            _ => {}
+            Some(cause) => notice.log(cluster, &cause),
+            None => {}
         }
         sleep(INTERVAL);
     }

@@ -366,14 +366,11 @@ impl Copier {
     fn back_off(&mut self, at: &At, failure: &Failure) {
         self.backing_off.insert(at.clone(), now() + POLL);
         self.run.fail(at, failure);
-        // The lag also counts the records that were fetched but could not be copied.
         if let Some(state) = self.states.remove(at)
-            && state.source_end.is_some()
+            && let Some(source_end) = state.source_end
         {
             self.run.note(at, |one| {
-                one.end = Some(state.end);
-                one.source_end = one.source_end.max(state.source_end);
-                one.answered_ms = Some(wall_ms());
+                one.note_unwritten(state.end, source_end, self.round, wall_ms());
             });
         }
     }

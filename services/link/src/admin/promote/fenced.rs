@@ -20,12 +20,12 @@ use ottla_protocol::types::TopicId;
 
 use super::{Lacking, behind, catch_up, conclude, halt_to_switch, resume_switch, selected};
 use crate::admin::fence::{self, Fences};
-use crate::admin::quiet::{self, Ends};
-use crate::admin::status::{Status, fresh_round};
+use crate::admin::quiet::{self, Ends, WaitNotice};
+use crate::admin::status::{Status, fresh_round, status};
 use crate::admin::{Selection, require_moves, state, stored};
 use crate::definition::{Link, SWITCHING, State, mark};
 use crate::moved::{Fence, Promoted};
-use crate::report::Health;
+use crate::report::{Health, Progress};
 
 /// What a fenced promotion will change at the source.
 pub struct FencePlan {
@@ -170,13 +170,17 @@ impl Switch<'_> {
         if stored::existing(self.here, name)?.state == State::Paused {
             return Err(behind(name, "the link is paused"));
         }
+        self.require_working_copies()?;
         // The producers are stopped only for what arrives from now on.
+        self.here.log_notice("the link catches up before the fence");
         if !catch_up(self.here, name, self.selection)? {
             return Err(behind(name, "the brokers cannot reach the source"));
         }
+        self.require_working_copies()?;
         let differences =
             super::lasting_differences(self.here, Some(self.source), name, self.selection)?;
         let mut topics = self.fence()?;
+        (self.here).log_notice("the fence is set, so the source refuses its producers");
         let began = now();
         loop {
             let ends = quiet::ends(self.source, &topics, wait.saturating_sub(elapsed(began)))?;
@@ -208,6 +212,25 @@ impl Switch<'_> {
         }
     }
 
+    /// A copy whose writes fail or time out would keep the producers stopped for a long time.
+    fn require_working_copies(&mut self) -> Outcome {
+        let mut backoff = Backoff::within(self.here.timeout());
+        loop {
+            let status = status(self.here, self.name)?;
+            let is_failing =
+                |it: &&Progress| it.health == Health::Retrying && self.selection.has(&it.at.0);
+            let Some(failing) = status.partitions.iter().find(is_failing) else {
+                return Ok(());
+            };
+            if !backoff.wait() {
+                let cause = failing.last_error.as_ref().map_or("", |it| &it.1);
+                let hint = "remove the cause, such as a slow disk that `ottla cluster health` \
+                    names, and repeat the command";
+                return Err(behind(self.name, cause).hint(hint));
+            }
+        }
+    }
+
     /// Records and sets the fences that are missing. Returns the fenced topics.
     fn fence(&mut self) -> Outcome<BTreeSet<String>> {
         let link = stored::existing(self.here, self.name)?;
@@ -234,6 +257,7 @@ impl Switch<'_> {
         let patience = self.here.timeout() * 3;
         let mut backoff = Backoff::within(patience);
         let mut before = BTreeMap::new();
+        let mut notice = WaitNotice::new();
         loop {
             let ours = log_ends(self.here, topics)?;
             let is_short =
@@ -245,8 +269,10 @@ impl Switch<'_> {
                 before = ours;
                 backoff = Backoff::within(patience);
             }
+            let cause = format!("{topic}-{partition} is behind");
+            notice.log(self.here, &cause);
             if !backoff.wait() {
-                return Err(behind(self.name, &format!("{topic}-{partition} is behind")));
+                return Err(behind(self.name, &cause));
             }
         }
         match fresh_round(self.here, self.name)?.last_error {
