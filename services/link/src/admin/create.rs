@@ -309,12 +309,11 @@ fn begin(
             return Err(error);
         }
         let topic = again.as_ref().unwrap_or(topic);
-        let id = clusters.theirs.topics[&topic.name].id;
         if topic.objections.is_empty() {
-            clusters.resume(topic, mark(&link.name, id))?;
+            clusters.resume(topic, &link.name)?;
         } else if clusters.keeps(topic)? {
             clusters.truncate(topic, &link.name)?;
-            clusters.resume(topic, mark(&link.name, id))?;
+            clusters.resume(topic, &link.name)?;
         } else {
             clusters.replace(topic, &link.name)?;
             deleted.push(topic.name.clone());

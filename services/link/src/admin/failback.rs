@@ -21,7 +21,7 @@ use ottla_protocol::types::{Offset, TopicId};
 use super::stored::{self, set_mark, timed_out};
 use super::truncate;
 use crate::compare::{Batch, batches, divergence};
-use crate::definition::{CHECKED_PREFIX, Keys};
+use crate::definition::{CHECKED_PREFIX, Keys, mark};
 use crate::follow;
 use crate::layout::{Layout, Topic};
 
@@ -46,6 +46,8 @@ pub(super) struct Part {
     was_written: bool,
     /// Whether the log has records below the source's log start offset.
     has_older: bool,
+    /// Whether the batch at the log's last offset was found in the source's log.
+    has_same_end: bool,
 }
 
 impl Part {
@@ -59,6 +61,7 @@ impl Part {
             kept_to: if keeps_nothing { 0 } else { own_from },
             was_written: ours.end > 0,
             has_older,
+            has_same_end: false,
         }
     }
 }
@@ -120,7 +123,14 @@ impl ClusterPair<'_> {
                 objection.get_or_insert_with(|| (end, why.to_owned()));
             }
             let diverges_at = objection.as_ref().map(|(from, _)| *from);
-            parts.push(Part::new(start..end, start_now, diverges_at, has_older));
+            // The comparison skips the batches that compaction has emptied.
+            let has_same_end = objection.is_none()
+                && start_now < end
+                && batches(fetch(self.here, &at, end - 1)?.batches).any(|it| it.end() == end);
+            parts.push(Part {
+                has_same_end,
+                ..Part::new(start..end, start_now, diverges_at, has_older)
+            });
             objections.extend(objection.map(|(_, why)| format!("{name}-{index}: {why}")));
         }
         Ok(Existing {
@@ -251,13 +261,28 @@ impl ClusterPair<'_> {
     }
 
     /// Marks the topic as a copy of the link.
-    pub(super) fn resume(&mut self, topic: &Existing, mark: String) -> Outcome {
-        set_mark(self.here, &topic.name, mark)?;
+    pub(super) fn resume(&mut self, topic: &Existing, link: &str) -> Outcome {
+        self.store_comparison(topic, link)?;
+        let id = self.theirs.topics[&topic.name].id;
+        set_mark(self.here, &topic.name, mark(link, id))?;
         self.here.log_notice(&format!(
             "topic \"{}\" is now read-only, and copying resumes at its end",
             topic.name
         ));
         Ok(())
+    }
+
+    /// Stores the source's leader epochs for the partitions whose ends are equal. The source may
+    /// compact those batches before the link compares them, which would then report a gap.
+    fn store_comparison(&mut self, topic: &Existing, link: &str) -> Outcome {
+        let name = &topic.name;
+        let equal = (0..).zip(&topic.parts).filter(|it| it.1.has_same_end);
+        let keys = equal.filter_map(|(index, _)| {
+            let epoch = self.theirs.leader(&(name.clone(), index))?.epoch;
+            let key = format!("{CHECKED_PREFIX}{}.{index}", self.ours.topics[name].id);
+            (epoch >= 0).then(|| (key, Some(format!("{epoch},0,-1"))))
+        });
+        stored::change_many(self.here, link, keys)
     }
 
     /// Whether a diverged topic is truncated. Otherwise it is replaced. Fails if that would delete
