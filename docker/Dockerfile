@@ -4,7 +4,7 @@
 #
 # The runtime stage keeps `bash` and `sed`, because test modules written for Kafka's image start it
 # through their own shell script. cli/tests/image.rs checks this file against the code, and
-# scripts/image-test builds and runs that stage.
+# scripts/image-test builds and runs the image.
 
 FROM rust:1.95-bookworm AS build
 WORKDIR /build
