@@ -304,7 +304,7 @@ impl Broker {
             Box::new(move |command, done| controller.submit(command, done)),
             seams.seed.rotate_left(16),
         );
-        let views = Arc::new(Views::default());
+        let views = Arc::new(Views::new(config.strict_requests));
         let rng = Arc::new(Mutex::new(chance));
         let producer_ids = Arc::new(ProducerIds::default());
         let inter_broker = Arc::new(InterBroker::new(

@@ -177,8 +177,8 @@ error_codes! {
     }
 
     AlterError {
-        UnknownKey | RemovedKey | InvalidValue | UnsupportedValue | NotAList | CompactionLag | Group
-            | NullInNewTopic | CordonedByController => INVALID_CONFIG,
+        UnknownKey | RemovedKey | OwnKey | InvalidValue | UnsupportedValue | NotAList
+            | CompactionLag | Group | NullInNewTopic | CordonedByController => INVALID_CONFIG,
         ReadOnly | NotADefault | NullValue | DuplicateKey | Cordon => INVALID_REQUEST,
     }
 

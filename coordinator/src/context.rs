@@ -29,6 +29,8 @@ pub struct GroupLimits {
     pub consumer: ConsumerLimits,
     pub share: ShareGroupLimits,
     pub streams: StreamsLimits,
+    /// Whether to refuse the heartbeats that Kafka refuses, although the member could go on.
+    pub is_strict: bool,
 }
 
 /// The `group.share.*` configuration keys that apply to members.
@@ -182,6 +184,7 @@ impl Default for GroupLimits {
             consumer: ConsumerLimits::default(),
             share: ShareGroupLimits::default(),
             streams: StreamsLimits::default(),
+            is_strict: false,
         }
     }
 }

@@ -9,8 +9,9 @@ use bytes::{Bytes, BytesMut};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::header::RequestHeader;
 use ottla_protocol::messages::{
-    ApiVersionsRequest, Request, SaslAuthenticateRequest, SaslAuthenticateResponse,
-    SaslHandshakeRequest, SaslHandshakeResponse, StrBytes, decode_request,
+    ApiVersionsRequest, ApiVersionsResponse, Request, SaslAuthenticateRequest,
+    SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse, StrBytes,
+    decode_request,
 };
 use ottla_replica::clock::Clock;
 use ottla_replica::purgatory::Waiter;
@@ -161,6 +162,11 @@ impl SaslAuthenticator {
         let reply = match key.filter(|_| self.frames <= FRAMES_MAX) {
             Some(SaslHandshakeRequest::KEY) => self.handshake(caller, frame),
             Some(SaslAuthenticateRequest::KEY) => self.authenticate(caller, frame),
+            Some(ApiVersionsRequest::KEY)
+                if self.exchange.is_some() && caller.broker.config.strict_requests =>
+            {
+                self.refuse_api_versions(caller, frame)
+            }
             Some(ApiVersionsRequest::KEY) => return Err(frame),
             _ if has_session => return Err(frame),
             _ => {
@@ -185,6 +191,17 @@ impl SaslAuthenticator {
         } else {
             CloseReason::SessionExpired
         });
+    }
+
+    fn refuse_api_versions(
+        &mut self,
+        caller: &Caller<'_>,
+        frame: BytesMut,
+    ) -> Option<Reply<Answer>> {
+        let (_, version, id) = decode::<ApiVersionsRequest>(frame)?;
+        let code = ErrorCode::ILLEGAL_SASL_STATE.0;
+        let response = ApiVersionsResponse::default().with_error_code(code);
+        Some(self.reply(caller, code, api::encode(id, version, &response)))
     }
 
     fn handshake(&mut self, caller: &Caller<'_>, frame: BytesMut) -> Option<Reply<Answer>> {

@@ -130,7 +130,8 @@ impl Coordinator for TransactionService {
             writer,
             new_producer_id: &mut || runtime.coordinator.producer_ids.take(),
             is_foreign: &|id| {
-                is_foreign_producer(id, runtime.resources.metadata.image().next_producer_id)
+                let next_id = runtime.resources.metadata.image().next_producer_id;
+                is_foreign_producer(id, next_id) && !runtime.resources.config.get().strict_requests
             },
         };
         command(&mut operation.state.machine, &mut context)

@@ -81,6 +81,8 @@ pub enum Work {
 
 #[derive(Default)]
 pub struct Views {
+    /// Whether the name of a view is an invalid topic name, as it is in Kafka.
+    pub is_disabled: bool,
     cache: Mutex<ViewCache>,
     busy: Arc<Mutex<Busy>>,
     /// The work that waits for a thread. Its size is bounded by the counters in `busy`.
@@ -121,6 +123,13 @@ struct Busy {
 }
 
 impl Views {
+    pub fn new(is_disabled: bool) -> Views {
+        Views {
+            is_disabled,
+            ..Views::default()
+        }
+    }
+
     pub fn named<'a>(&self, image: &'a MetadataImage, key: &TopicKey) -> Option<Named<'a>> {
         match key {
             TopicKey::Name(name) => self.by_name(image, name),
@@ -132,7 +141,7 @@ impl Views {
         let Some(topic) = view_name::topic_of(name) else {
             return image.topics.by_name(name).map(Named::topic);
         };
-        let topic = image.topics.by_name(topic)?;
+        let topic = image.topics.by_name(topic).filter(|_| !self.is_disabled)?;
         let at = view_name::cut_of(name).ok()?;
         let id = view_name::id(topic.id, name);
         let mut cache = self.cache.lock();

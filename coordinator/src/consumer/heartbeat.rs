@@ -37,7 +37,10 @@ impl ConsumerGroup {
         self.check_size(group_context, member_id, request.instance_id.as_deref())?;
         let mut draft = match &request.instance_id {
             None => self.dynamic_draft(request, member_id)?,
-            Some(instance_id) => self.static_draft(request, member_id, instance_id)?,
+            Some(instance_id) => {
+                let is_strict = group_context.limits.is_strict;
+                self.static_draft(request, member_id, instance_id, is_strict)?
+            }
         };
         draft.member.update_from_heartbeat(request);
         let names_changed = draft.put_member();
@@ -96,6 +99,7 @@ impl ConsumerGroup {
         request: &ConsumerHeartbeat,
         member_id: &str,
         instance_id: &str,
+        is_strict: bool,
     ) -> Result<Draft<'_>, Refusal> {
         let known = self.static_member(instance_id);
         if request.member_epoch != 0 {
@@ -111,7 +115,7 @@ impl ConsumerGroup {
         if known.classic.is_none() && known.epoch != STATIC_LEAVE_EPOCH {
             // The member missed the response to its first heartbeat and is retrying. Kafka rejects
             // this retry although the member id is the same.
-            if *known.id == *member_id {
+            if *known.id == *member_id && !is_strict {
                 return Ok(Draft::new(self, known.clone()));
             }
             let message = format!(

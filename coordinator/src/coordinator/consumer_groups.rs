@@ -89,7 +89,7 @@ impl GroupCoordinator {
                     return Err(wrong_type(&id, GroupType::Consumer));
                 }
                 if request.member_epoch != 0 {
-                    return Err(must_rejoin(&id, &member_id));
+                    return Err(must_rejoin(context.limits, &id, &member_id));
                 }
                 let (group, conversion) = match self.groups.get(&id) {
                     Some(classic) if !classic.is_empty() => {

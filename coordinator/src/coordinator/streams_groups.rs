@@ -66,7 +66,7 @@ impl GroupCoordinator {
             Some(group) => group,
             // A link or a restore has brought only the group's offsets.
             None if request.member_epoch > 0 && self.knows(&id) && !self.has_group(&id) => {
-                return Err(must_rejoin(&id, &request.member_id));
+                return Err(must_rejoin(context.limits, &id, &request.member_id));
             }
             None if request.member_epoch != 0 => {
                 return Err(self.not_of_type(&id, GroupType::Streams));

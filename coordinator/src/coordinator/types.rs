@@ -6,6 +6,7 @@ use ottla_protocol::error::ErrorCode;
 
 use super::GroupCoordinator;
 use crate::command::{GroupType, Refusal};
+use crate::context::GroupLimits;
 use crate::records::GroupRecord;
 
 /// Returns the error for a command that expects a group of the type `expected`.
@@ -16,7 +17,11 @@ pub(super) fn wrong_type(group: &str, expected: GroupType) -> Refusal {
 
 /// Returns the error for a member that has joined its group in another cluster, such as the source
 /// of a link. Kafka answers GROUP_ID_NOT_FOUND, which ends the client. This error makes it rejoin.
-pub(super) fn must_rejoin(group: &str, member: &str) -> Refusal {
+pub(super) fn must_rejoin(limits: &GroupLimits, group: &str, member: &str) -> Refusal {
+    if limits.is_strict {
+        let message = format!("Group {group} not found.");
+        return Refusal::new(ErrorCode::GROUP_ID_NOT_FOUND, message);
+    }
     let message = format!("Member {member} is not a member of group {group}.");
     Refusal::new(ErrorCode::UNKNOWN_MEMBER_ID, message)
 }

@@ -92,6 +92,8 @@ pub enum AlterError {
     NullValue { key: String },
     #[error("Null value not supported for topic configs: {key}")]
     NullInNewTopic { key: String },
+    #[error("Apache Kafka does not have the key {key}, and ottla.strict.requests is set")]
+    OwnKey { key: String },
     #[error("Error due to duplicate config keys")]
     DuplicateKey { key: String },
     #[error("min.compaction.lag.ms {min_ms} is above max.compaction.lag.ms {max_ms}")]
@@ -216,6 +218,10 @@ fn resolve(
             });
         }
         return Ok(None);
+    }
+    if target == Target::Topic && !config.has_topic_key(name) {
+        let key = name.to_owned();
+        return Err(AlterError::OwnKey { key });
     }
     let found = find_key(target, name);
     let wanted = || {

@@ -78,6 +78,13 @@ impl ConfigEntry {
     }
 }
 
+impl Config {
+    /// Returns false for Ottla's own topic keys if clients may neither see nor set them.
+    pub(crate) fn has_topic_key(&self, name: &str) -> bool {
+        !(self.strict_requests && name.starts_with("ottla."))
+    }
+}
+
 /// Describes one broker from its own dynamic configs, the cluster-wide defaults, and its static
 /// configuration.
 pub fn describe_broker<S: Borrow<str> + Ord>(
@@ -133,6 +140,7 @@ pub fn describe_topic<S: Borrow<str> + Ord>(
     TOPIC_KEYS
         .iter()
         .filter(|key| !key.listed_when_set || set(key.name).is_some())
+        .filter(|key| config.has_topic_key(key.name))
         .map(|key| inheriting_entry(key, set(key.name), source, &layers))
         .collect()
 }

@@ -282,6 +282,11 @@ blank::with_blank! {
         /// Reject topic keys that were removed in Kafka 4, as Kafka 4 does, instead of accepting
         /// them with a warning.
         pub strict_topic_keys: bool,
+        /// Refuse the requests that a default Kafka refuses and Ottla would serve.
+        pub strict_requests: bool,
+        /// Set by `ottla dev --memory`: the registry undeletes its topic when it is next used,
+        /// because test suites clean up by deleting all topics.
+        pub undeletes_schemas: bool,
         /// The defaults for the keys that a topic does not override, before dynamic broker configs
         /// are applied.
         pub topic_defaults: TopicConfig,

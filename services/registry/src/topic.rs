@@ -64,15 +64,20 @@ pub(crate) fn create(cluster: &mut Cluster, replication_factor: i16) -> Result<(
         ("cleanup.policy", "compact"),
         ("max.message.bytes", &MAX_MESSAGE_BYTES.to_string()),
         // A lost id would be assigned to another schema while records still carry it.
-        ("ottla.durability", "commit"),
         ("unclean.leader.election.enable", "false"),
+        ("ottla.durability", "commit"),
     ]
     .map(|(key, value)| (key.to_owned(), value.to_owned()));
-    match topics::create(
-        cluster,
-        topics::new_topic(TOPIC, 1, replication_factor, &configs),
-        false,
-    ) {
+    let mut create = |configs| {
+        let topic = topics::new_topic(TOPIC, 1, replication_factor, configs);
+        topics::create(cluster, topic, false)
+    };
+    let created = create(&configs).or_else(|error| match error.code {
+        // With ottla.strict.requests, a broker takes only Kafka's keys.
+        Some(ErrorCode::INVALID_CONFIG) => create(&configs[..configs.len() - 1]),
+        _ => Err(error),
+    });
+    match created {
         Err(error) if error.code != Some(ErrorCode::TOPIC_ALREADY_EXISTS) => Err(error.into()),
         _ => Ok(()),
     }

@@ -38,8 +38,9 @@ pub fn handle(
     let allowed = placed
         .into_iter()
         .filter(|it| *it.name.0 != *SHARE_STATE_TOPIC && *it.name.0 != *SCHEMAS_TOPIC);
+    let is_strict = topics.config.strict_requests;
     let command = Command::CreatePartitions {
-        topics: allowed.map(more_partitions).collect(),
+        topics: allowed.map(|it| more_partitions(it, is_strict)).collect(),
         validate_only: request.validate_only,
     };
     ctx.mutate(command, request.timeout_ms, move |reply| {
@@ -73,12 +74,12 @@ fn grows(topics: &Topics<'_>, topic: &CreatePartitionsTopic) -> bool {
     more && topic.assignments.as_ref().is_none_or(Vec::is_empty)
 }
 
-fn more_partitions(topic: &CreatePartitionsTopic) -> MorePartitions {
-    // Some clients send an empty list to request automatic replica placement.
+fn more_partitions(topic: &CreatePartitionsTopic, is_strict: bool) -> MorePartitions {
+    // Some clients send an empty list to request automatic replica placement. Kafka refuses it.
     let assignments = topic
         .assignments
         .as_ref()
-        .filter(|assignments| !assignments.is_empty());
+        .filter(|assignments| is_strict || !assignments.is_empty());
     MorePartitions {
         name: owned(&topic.name.0),
         count: topic.count,

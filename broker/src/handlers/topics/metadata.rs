@@ -3,7 +3,8 @@
 //!
 //! A response is built from a single metadata image. The request waits briefly for auto-created
 //! topics, so that the client usually gets them in the first response. If creation takes too long,
-//! the client gets a retriable error.
+//! the client gets a retriable error. With `ottla.strict.requests` such a topic is unknown in the
+//! first response, as in Kafka.
 //!
 //! A view (a topic's state at a point in time) is returned only to a client that requests it
 //! explicitly, and only after checking that the state at that point can be read, because clients
@@ -76,6 +77,8 @@ struct ResponseBuilder {
     listener: ListenerName,
     topic_operations: i32,
     cluster_operations: i32,
+    /// The topics that the response reports as unknown, although the request creates them.
+    withheld: BTreeSet<Arc<str>>,
     broker: Arc<Broker>,
 }
 
@@ -87,7 +90,7 @@ pub fn handle(
     if let Some(refusal) = refuse_early_topic_ids(ctx.version, request) {
         return Reply::Now(refusal);
     }
-    let builder = ResponseBuilder::new(ctx, request);
+    let mut builder = ResponseBuilder::new(ctx, request);
     let asks_to_create =
         request.allow_auto_topic_creation || ctx.version < AUTO_CREATION_CHOICE_FROM;
     let mut asked = asked(request, ctx.version);
@@ -107,6 +110,9 @@ pub fn handle(
     };
     let asked = Arc::new(asked);
     let suspects = topics.controller.suspects();
+    if topics.config.strict_requests {
+        builder.withheld.extend(missing.iter().cloned());
+    }
     let why_missing = if !missing.is_empty() {
         let asked = Arc::clone(&asked);
         let reasons = move |outcome| reasons(outcome, &asked);
@@ -295,6 +301,7 @@ impl ResponseBuilder {
                     && request.include_cluster_authorized_operations,
                 ALL_CLUSTER_OPERATIONS,
             ),
+            withheld: BTreeSet::new(),
             broker: Arc::clone(ctx.broker),
         }
     }
@@ -384,6 +391,9 @@ impl ResponseBuilder {
             ) if view.is_refused() => failed(REFUSED)
                 .with_name(Some(wire_name(&view.name)))
                 .with_topic_id(view.id.0),
+            (_, TopicKey::Name(name)) if self.withheld.contains(name) => {
+                self.missing_name(name, None)
+            }
             (Some(named), _) => self.topic(image, &named),
             (None, TopicKey::Name(name)) => self.missing_name(name, why_missing.get(name).copied()),
             (None, TopicKey::Id(TopicId::ZERO)) => {
@@ -401,7 +411,8 @@ impl ResponseBuilder {
             .with_is_internal(is_internal(name));
         // For a view name, validate the underlying topic's name: the view is unknown as long as
         // that topic is.
-        let viewed = view_name::topic_of(name).filter(|_| view_name::cut_of(name).is_ok());
+        let is_view = !self.broker.views.is_disabled && view_name::cut_of(name).is_ok();
+        let viewed = view_name::topic_of(name).filter(|_| is_view);
         if let Err(error) = topic_name::validate(viewed.unwrap_or(name)) {
             return missing.with_error_code(error.error_code().0);
         }

@@ -309,6 +309,16 @@ pub(super) const KEYS: &[Key] = &[
     .at_least(1)
     .sets(|c, v| c.slow_sender_timeout_ms = v.integer().unsigned_abs()),
     boolean(
+        "ottla.strict.requests",
+        "false",
+        "Refuse the requests that a default Apache Kafka refuses and Ottla would serve, such as \
+         those that name a view or one of Ottla's own topic keys. `ottla dev --strict` sets this.",
+    )
+    .sets(|c, v| {
+        c.strict_requests = v.boolean();
+        c.group_limits.is_strict = v.boolean();
+    }),
+    boolean(
         "ottla.strict.topic.keys",
         "false",
         "Reject topic keys that were removed in Kafka 4, as Kafka 4 does, instead of accepting \
