@@ -1,15 +1,17 @@
-//! Lists and undeletes the hidden topics of an Ottla cluster, which were deleted and are still
-//! kept.
+//! Lists, purges and undeletes the hidden topics of an Ottla cluster, which were deleted and are
+//! still kept.
 
 use bytes::Bytes;
-use ottla_client::cluster::Cluster;
+use ottla_client::cluster::{Cluster, accepted};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::topics::{self, create_all, new_topic};
 use ottla_controller::image::PartitionImage;
 use ottla_controller::record::Deletion;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
-use ottla_protocol::private_tags::{HIDDEN_TOPICS_TAG, UNDELETE_TAG};
+use ottla_protocol::messages::delete_topics_request::DeleteTopicState;
+use ottla_protocol::private_tags::{HIDDEN_TOPICS_TAG, PURGE_TAG, UNDELETE_TAG};
+use ottla_protocol::schema_id::SCHEMAS_TOPIC;
 use ottla_protocol::types::TopicId;
 
 pub type Hidden = (TopicId, Vec<PartitionImage>, Deletion);
@@ -73,4 +75,39 @@ pub fn undelete(
         })?;
     }
     Ok(partitions)
+}
+
+/// Removes a deleted topic for good.
+pub fn purge(cluster: &mut Cluster, id: TopicId) -> Outcome {
+    let request = api::DeleteTopicsRequest::default()
+        .with_timeout_ms(cluster.timeout_ms())
+        .with_topics(vec![DeleteTopicState::default().with_topic_id(id.0)])
+        .with_unknown_tagged_field(PURGE_TAG, Bytes::from_static(&[1]));
+    for result in cluster.on_controller(|_| request)?.responses {
+        accepted("purging the topic", result.error_code, result.error_message)?;
+    }
+    Ok(())
+}
+
+/// Brings back the registry's topic that was deleted first, and removes those that clients have
+/// created in its place. They have no schemas, because the registry has not written since.
+pub fn undelete_schemas(cluster: &mut Cluster) -> Outcome {
+    let mut hidden = kept(cluster)?;
+    hidden.retain(|(.., deletion)| *deletion.name == *SCHEMAS_TOPIC);
+    hidden.sort_by_key(|(.., deletion)| deletion.deleted_ms);
+    let Some(((first, ..), later)) = hidden.split_first() else {
+        return Ok(());
+    };
+    for (id, ..) in later {
+        purge(cluster, *id)?;
+    }
+    match undelete(cluster, SCHEMAS_TOPIC, Some(*first), false) {
+        Err(error) if error.code == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => {
+            // Another broker may have undeleted the topic just now, so it must be empty.
+            crate::own_topics::check_copy_to(cluster, SCHEMAS_TOPIC).map_err(|_| error)?;
+            topics::purge_all(cluster, &[SCHEMAS_TOPIC.to_owned()])?;
+            undelete(cluster, SCHEMAS_TOPIC, Some(*first), false).map(drop)
+        }
+        result => result.map(drop),
+    }
 }

@@ -102,7 +102,7 @@ impl Node {
             streams: Permits::for_readers(memory),
             large_bodies: Arc::new(Semaphore::new(memory.bytes_for(Budget::HTTP_BODIES))),
             requests: Permits::for_readers(memory),
-            registry: Arc::new(registry_of(node)),
+            registry: Arc::new(registry_of(node, &parts.config)),
             schema_reads: Permits::default(),
             schema_writes: Permits::default(),
             tables: parts.tables.clone(),

@@ -46,7 +46,7 @@ macro_rules! named {
                     _ => {
                         let all = [$($text),+].join(", ");
                         let message =
-                        format!("'{text}' is not a valid {}; the choices are {all}", $what);
+                        format!("Invalid {}: '{text}'; the choices are {all}", $what);
                         Err(Error::new(Code::$code, message))
                     }
                 }
@@ -93,8 +93,10 @@ impl FromStr for Version {
             Ok(-1) => Ok(Version::Latest),
             _ if text.trim().eq_ignore_ascii_case("latest") => Ok(Version::Latest),
             _ => {
-                let message =
-                    format!("'{text}' is not a valid version; give a number from 1, or latest");
+                let message = format!(
+                    "The specified version '{text}' is not a valid version id; give a number from \
+                     1, or latest"
+                );
                 Err(Error::new(Code::INVALID_VERSION, message))
             }
         }

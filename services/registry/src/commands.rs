@@ -46,10 +46,10 @@ impl View<'_> {
                 let what = if subject.is_top() {
                     "The registry".to_owned()
                 } else {
-                    format!("Subject '{subject}'")
+                    format!("Subject {subject}")
                 };
                 Err(not_permitted(format!(
-                    "{what} is in mode {mode}; set READWRITE to change it"
+                    "{what} is in read-only mode ({mode}); set READWRITE to change it"
                 )))
             }
             mode => Ok(mode),

@@ -1,4 +1,5 @@
-//! The registry's errors. They use the codes of Confluent's registry, because clients compare them.
+//! The registry's errors. They have the codes of Confluent's registry, and their messages begin
+//! with its phrases, because clients and their tests compare both.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -29,7 +29,7 @@ pub use error::{Code, Error};
 pub use index::Index;
 pub use parsed::Cache;
 pub use records::{Encoded, Record};
-pub use registry::{Options, Registry};
+pub use registry::{Options, Registry, Undelete};
 pub use subject::Subject;
 pub use view::View;
 

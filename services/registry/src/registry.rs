@@ -31,6 +31,8 @@ const ATTEMPT_MIN: Duration = Duration::from_millis(100);
 /// schema was deleted.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
+pub type Undelete = fn(&mut Cluster) -> Outcome;
+
 pub struct Options {
     pub connect: Box<dyn Fn() -> Outcome<Cluster> + Send + Sync>,
     /// Returns the id of `_schemas`, if it exists. Called on every read.
@@ -38,6 +40,8 @@ pub struct Options {
     /// Returns whether a deleted `_schemas` is kept. Records may carry its ids, so nothing is
     /// written until an operator has undeleted or purged it.
     pub is_deleted: Box<dyn Fn() -> bool + Send + Sync>,
+    /// If set, the next use of the registry calls this to bring a deleted `_schemas` back.
+    pub undelete: Option<Undelete>,
     /// Returns the replication factor for the topic, which the first write creates.
     pub replication_factor: Box<dyn Fn() -> i16 + Send + Sync>,
     /// The compatibility level to use where none is configured.
@@ -256,7 +260,31 @@ impl Registry {
         Ok(follower.clone())
     }
 
+    /// Returns the function that undeletes the topic, if it is to be called now.
+    fn pending_undelete(&self) -> Option<Undelete> {
+        let undelete = self.options.undelete;
+        undelete.filter(|_| (self.options.is_deleted)())
+    }
+
+    /// Undeletes the topic if the options ask for that, and waits until this node has seen it.
+    fn undelete(&self, deadline: Instant) -> Result<()> {
+        let mut backoff = Backoff::within(deadline.saturating_duration_since(Instant::now()));
+        while let Some(undelete) = self.pending_undelete() {
+            let done = (self.options.connect)().and_then(|mut cluster| undelete(&mut cluster));
+            // Another node may have undeleted it at the same time.
+            if self.pending_undelete().is_some() && !backoff.wait() {
+                let why = done.map_or_else(|error| error.summary(), |()| "timed out".to_owned());
+                let message = format!("Topic {TOPIC} was deleted, and cannot be undeleted: {why}");
+                return Err(Error::new(Code::STORE, message));
+            }
+        }
+        Ok(())
+    }
+
     fn loaded(&self) -> Option<Snapshot> {
+        if self.pending_undelete().is_some() {
+            return None;
+        }
         match self.follower() {
             Ok(Some(follower)) => follower.loaded(),
             Ok(None) => Some(Snapshot::default()),
@@ -266,6 +294,7 @@ impl Registry {
     }
 
     fn caught_up(&self, deadline: Instant) -> Result<Snapshot> {
+        self.undelete(deadline)?;
         while let Some(follower) = self.follower()? {
             if let Some(snapshot) = follower.catch_up(deadline)? {
                 return Ok(snapshot);

@@ -399,7 +399,9 @@ impl<'a> View<'a> {
             _ if default_to_global || subject.is_top() => inherited,
             Some(own) => own.settings.clone(),
             None => {
-                let message = format!("Subject '{subject}' has no compatibility level of its own");
+                let message = format!(
+                    "Subject '{subject}' does not have subject-level compatibility configured"
+                );
                 return Err(Error::new(Code::NO_SUBJECT_CONFIG, message));
             }
         };
@@ -428,7 +430,7 @@ impl<'a> View<'a> {
         if default_to_global || subject.is_top() || self.index.modes.contains_key(&subject) {
             return Ok(self.mode_in_force(&subject));
         }
-        let message = format!("Subject '{subject}' has no mode of its own");
+        let message = format!("Subject '{subject}' does not have subject-level mode configured");
         Err(Error::new(Code::NO_SUBJECT_MODE, message))
     }
 

@@ -1,13 +1,8 @@
 //! `ottla topic deleted` and `ottla topic undelete`: list, purge and bring back deleted topics.
 
-use bytes::Bytes;
 use clap::Args;
 use ottla_admin::deleted_topics::{self, not_kept};
-use ottla_client::cluster::accepted;
 use ottla_client::values::show_time;
-use ottla_protocol::messages as api;
-use ottla_protocol::messages::delete_topics_request::DeleteTopicState;
-use ottla_protocol::private_tags::PURGE_TAG;
 use ottla_protocol::types::TopicId;
 
 use crate::arguments::ClientArgs;
@@ -62,13 +57,7 @@ pub(super) fn deleted(args: &DeletedArgs, client: &ClientArgs) -> Outcome {
     };
     let name = &deletion.name;
     may_delete(&format!("the deleted topic {name} for good"), args.yes)?;
-    let request = api::DeleteTopicsRequest::default()
-        .with_timeout_ms(cluster.timeout_ms())
-        .with_topics(vec![DeleteTopicState::default().with_topic_id(id.0)])
-        .with_unknown_tagged_field(PURGE_TAG, Bytes::from_static(&[1]));
-    for result in cluster.on_controller(|_| request)?.responses {
-        accepted("purging the topic", result.error_code, result.error_message)?;
-    }
+    deleted_topics::purge(&mut cluster, id)?;
     notice!("purged the deleted topic {name}");
     Ok(())
 }

@@ -3,10 +3,12 @@
 
 use std::sync::{Arc, Weak};
 
+use ottla_admin::deleted_topics::undelete_schemas;
 use ottla_broker::broker::Broker;
 use ottla_broker::services::schemas::Catalog;
 use ottla_client::cluster::Access;
 use ottla_client::error::{Error, ErrorKind, Reason};
+use ottla_config::Config;
 use ottla_protocol::schema_id::SchemaId;
 use ottla_registry::bodies::Level;
 use ottla_registry::{Options, Registry, TOPIC};
@@ -15,7 +17,7 @@ use super::{Node, TIMEOUT};
 
 const CLIENT_ID: &str = "ottla-schema-registry";
 
-pub(super) fn registry_of(node: &Weak<Node>) -> Registry {
+pub(super) fn registry_of(node: &Weak<Node>, config: &Config) -> Registry {
     let [for_client, for_id, for_deletion, for_factor] = [node; 4].map(Weak::clone);
     let broker = |node: &Weak<Node>| node.upgrade()?.broker().ok();
     let away = |why: &str| Error::new(Reason::BrokerNotReady, ErrorKind::Unavailable, why);
@@ -48,6 +50,7 @@ pub(super) fn registry_of(node: &Weak<Node>) -> Registry {
             let image = broker(&for_deletion).map(|broker| broker.metadata.image());
             image.is_some_and(|image| image.topics.hidden_with_name(TOPIC).next().is_some())
         }),
+        undelete: config.undeletes_schemas.then_some(undelete_schemas),
         replication_factor: Box::new(move || broker(&for_factor).as_deref().map_or(1, replicas)),
         compatibility: Level::Backward,
         timeout: TIMEOUT,

@@ -11,8 +11,8 @@ use crate::records::{Change, Entry};
 use crate::subject::Subject;
 use crate::view::View;
 
-const SOFT_FIRST: &str = "must be soft-deleted before it is deleted permanently";
-const SOFT_ALREADY: &str = "is soft-deleted already; permanent=true removes it for good";
+const SOFT_FIRST: &str = "was not deleted first before being permanently deleted";
+const SOFT_ALREADY: &str = "was soft deleted. Set permanent=true to delete it permanently";
 
 #[derive(Clone, Debug)]
 pub struct DeleteVersion {
@@ -32,12 +32,8 @@ impl Command for DeleteVersion {
         };
         let found = view.find(&subject, self.version, among)?;
         let version = found.version;
-        let refusal = |code, why| {
-            Error::new(
-                code,
-                format!("Version {version} of subject '{subject}' {why}"),
-            )
-        };
+        let refusal =
+            |code, why| Error::new(code, format!("Subject '{subject}' Version {version} {why}"));
         view.writable(&subject)?;
         check_unreferenced(view, &[found], self.permanent)?;
         let changes = match (self.permanent, found.entry.deleted) {
@@ -126,8 +122,8 @@ pub(super) fn check_unreferenced(
     let id = from.entry.id;
     let how = if permanent { " permanently" } else { "" };
     let message = format!(
-        "The schema with id {id} has a reference to version {version} of subject '{subject}'; \
-         delete that schema{how} first"
+        "One or more references exist to the schema: the schema with id {id} refers to version \
+         {version} of subject '{subject}'; delete that schema{how} first"
     );
     Err(Error::new(Code::REFERENCE_EXISTS, message))
 }

@@ -48,13 +48,13 @@ impl Command for Register {
         }
         let mode = view.writable(&subject)?;
         if imports != id.is_some() {
-            let rule = if imports {
-                "a new schema must have an id"
+            let (needed, rule) = if imports {
+                ("read-write", "a new schema must have an id")
             } else {
-                "an id can be given only in mode IMPORT"
+                ("import", "a schema must not have an id")
             };
             return Err(not_permitted(format!(
-                "Subject '{subject}' is in mode {mode}: {rule}"
+                "Subject {subject} is not in {needed} mode; in mode {mode}, {rule}"
             )));
         }
         let version = self.version(view, &subject, imports)?;
@@ -161,7 +161,8 @@ fn evolved(
     };
     if !reasons.is_empty() {
         let message = format!(
-            "The schema is incompatible with an earlier schema of subject '{subject}' under {}: {}",
+            "Schema being registered is incompatible with an earlier schema for subject \
+             \"{subject}\" under {}: {}",
             new.level,
             reasons.join("; ")
         );
@@ -182,8 +183,10 @@ fn imported(view: &View<'_>, new: &Candidate<'_>, id: i32, version: i32) -> Resu
         None => to_stored(new, true)?,
         Some(holder) if new.id_among(vec![holder])?.is_some() => holder.entry.stored.clone(),
         Some(_) => {
-            let message =
-                format!("Id {id} already belongs to another schema; import into a new context");
+            let message = format!(
+                "Overwrite new schema with id {id} is not permitted, because the id belongs to \
+                 another schema; import into a new context"
+            );
             return Err(not_permitted(message));
         }
     };

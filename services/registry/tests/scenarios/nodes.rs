@@ -125,6 +125,7 @@ impl World {
                 Some(cluster.lock().existing_topics(&[TOPIC.into()]).ok()?[0].topic_id)
             }),
             is_deleted: Box::new(|| false),
+            undelete: None,
             replication_factor: Box::new(|| 1),
             compatibility: Level::Backward,
             timeout: Duration::from_secs(60),
