@@ -56,7 +56,8 @@ impl Placements {
     }
 }
 
-fn by_crc32(key: &[u8], partition_count: i32) -> i32 {
+/// The partition that librdkafka chooses for a key that is not empty.
+pub fn by_crc32(key: &[u8], partition_count: i32) -> i32 {
     (crc32(key) % partition_count as u32) as i32
 }
 
@@ -77,7 +78,8 @@ fn crc32(key: &[u8]) -> u32 {
     !key.iter().fold(!0, step)
 }
 
-fn by_fnv1a(key: &[u8], partition_count: i32) -> i32 {
+/// The partition that Sarama chooses.
+pub fn by_fnv1a(key: &[u8], partition_count: i32) -> i32 {
     let step = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
     (key.iter().fold(0x811c_9dc5, step) as i32 % partition_count).abs()
 }

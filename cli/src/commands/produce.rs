@@ -29,6 +29,7 @@ use ottla_client::data_format::Formats;
 use ottla_client::record::Record;
 use ottla_client::values::key_value;
 use ottla_protocol::batch::Compression;
+use ottla_state::placement;
 
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
@@ -78,6 +79,30 @@ pub(crate) enum Acks {
     All,
 }
 
+/// The names are those of librdkafka's property `partitioner`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Partitioner {
+    /// The default of the Java client, kafkajs, kafka-python and franz-go
+    #[value(name = "murmur2_random", alias = "murmur2", alias = "java")]
+    Murmur2,
+    /// The default of librdkafka, and so of kcat and Confluent's other clients
+    #[value(name = "consistent_random", alias = "consistent", alias = "librdkafka")]
+    Crc32,
+    /// The default of Sarama
+    #[value(name = "fnv1a_random", alias = "fnv1a", alias = "sarama")]
+    Fnv1a,
+}
+
+impl Partitioner {
+    fn partition_of(self, key: &[u8], partition_count: i32) -> i32 {
+        match self {
+            Partitioner::Murmur2 => placement::partition_of_key(key, partition_count),
+            Partitioner::Crc32 => placement::by_crc32(key, partition_count),
+            Partitioner::Fnv1a => placement::by_fnv1a(key, partition_count),
+        }
+    }
+}
+
 #[derive(Debug, Args)]
 pub(crate) struct ProduceArgs {
     /// Name of the topic
@@ -96,6 +121,9 @@ pub(crate) struct ProduceArgs {
     /// Partition of every record
     #[arg(short, long)]
     partition: Option<i32>,
+    /// How a key chooses its partition; use that of the topic's other producers
+    #[arg(long, value_enum, default_value = "murmur2_random")]
+    partitioner: Partitioner,
     /// Format of an input line, for example '%k:%v' (see `ottla consume --help` for the fields)
     #[arg(short, long, conflicts_with = "key_delimiter")]
     format: Option<String>,
@@ -146,6 +174,7 @@ pub(crate) fn run(args: &ProduceArgs, client: &ClientArgs) -> Outcome {
         topic: args.topic.clone(),
         codec: args.compression,
         acks: args.acks,
+        partitioner: args.partitioner,
         create_missing: !args.no_create,
         transactional_id: args.transactional_id.clone(),
     };

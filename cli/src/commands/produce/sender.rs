@@ -11,12 +11,11 @@ use ottla_client::producer::{
 };
 use ottla_client::record::{OVERHEAD_BYTES, Record};
 use ottla_protocol::error::ErrorCode;
-use ottla_state::placement::partition_of_key;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use super::tally::Tally;
-use super::{Acks, Codec};
+use super::{Acks, Codec, Partitioner};
 use crate::fault::Outcome;
 use crate::output::notice;
 
@@ -37,6 +36,7 @@ pub(in crate::commands) struct SenderOptions {
     pub(in crate::commands) topic: String,
     pub(in crate::commands) codec: Codec,
     pub(in crate::commands) acks: Acks,
+    pub(in crate::commands) partitioner: Partitioner,
     pub(in crate::commands) create_missing: bool,
     /// If set, all records belong to a transaction with this id, until [`Sender::end_transaction`].
     pub(in crate::commands) transactional_id: Option<String>,
@@ -49,6 +49,7 @@ impl SenderOptions {
             topic: topic.to_owned(),
             codec: Codec::None,
             acks: Acks::All,
+            partitioner: Partitioner::Murmur2,
             create_missing: false,
             transactional_id: None,
         }
@@ -75,6 +76,7 @@ pub(in crate::commands) struct Sender {
     producer: Producer,
     topic: String,
     partition_count: i32,
+    partitioner: Partitioner,
     /// The batch size: a partition's buffered records are sent when they reach this many bytes.
     batch_size_bytes: usize,
     /// The size of the largest batch that the topic accepts.
@@ -134,6 +136,7 @@ impl Sender {
             producer,
             topic,
             partition_count,
+            partitioner: options.partitioner,
             batch_size_bytes: limit_bytes
                 .saturating_sub(BATCH_HEADER_BYTES)
                 .min(BATCH_SIZE_BYTES),
@@ -212,7 +215,7 @@ impl Sender {
     pub(in crate::commands) fn add(&mut self, number: u64, record: Record) -> Outcome {
         let partition = match (record.partition, &record.key) {
             (partition, _) if partition >= 0 => partition,
-            (_, Some(key)) => partition_of_key(key, self.partition_count),
+            (_, Some(key)) => self.partitioner.partition_of(key, self.partition_count),
             (_, None) => self.sticky_partition,
         };
         if let Err(why) = self.check_partition(partition) {
