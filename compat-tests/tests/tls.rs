@@ -227,6 +227,30 @@ fn new_stores_count_without_a_restart_unless_they_are_bad() -> Result<()> {
 }
 
 #[test]
+fn a_key_and_a_certificate_that_placeholders_read_from_files_are_renewed() -> Result<()> {
+    require!(OPENSSL);
+    let keys = Keys::new()?;
+    let broker = keys.broker(
+        "config.providers=dir
+         config.providers.dir.class=org.apache.kafka.common.config.provider.DirectoryConfigProvider
+         ssl.keystore.location=
+         ssl.keystore.key=${dir:@:broker.key}
+         ssl.keystore.certificate.chain=${dir:@:broker.crt}",
+    )?;
+    let expiry = || metric(&broker, "ottla_tls_certificate_expiry_timestamp_seconds");
+    let failed = |is| has(&metric(&broker, "ottla_tls_reload_failed")?.to_string(), is);
+    let before = expiry()?;
+    // The old pair stays in use while the files do not match.
+    keys.ok("cp localhost.key broker.key")?;
+    eventually(|| failed("1"))?;
+    keys.ok("ottla topic list; cp localhost.crt broker.crt")?;
+    eventually(|| failed("0"))?;
+    ensure!(((expiry()? - before) / 86_400.0).round() == 60.0);
+    ensure!(!broker.settings().log_text().contains("PRIVATE KEY"));
+    Ok(())
+}
+
+#[test]
 fn a_bad_key_store_does_not_keep_a_client_trusted() -> Result<()> {
     require!(JAVA, KCAT, OPENSSL);
     let keys = Keys::new()?;

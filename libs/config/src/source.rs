@@ -49,6 +49,8 @@ pub struct StaticValue {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StaticValues {
     values: BTreeMap<String, StaticValue>,
+    /// The paths of the files that a placeholder has read whole values from.
+    pub(crate) files: BTreeMap<String, String>,
 }
 
 impl StaticValues {

@@ -56,7 +56,7 @@ fn settings(listener: &ListenerName, protocol: SecurityProtocol, layers: &Layers
         ],
         &["ssl.truststore.location", "ssl.truststore.certificates"],
     ];
-    Settings::new(|key| {
+    let mut settings = Settings::new(|key| {
         let key = broker_key(key)?.name;
         let inherits = match stores.iter().find(|store| store.contains(&key)) {
             Some(store) => store.iter().all(|key| own(key).is_none()),
@@ -65,7 +65,20 @@ fn settings(listener: &ListenerName, protocol: SecurityProtocol, layers: &Layers
             None => key != "ssl.client.auth" || !protocol.has_sasl(),
         };
         own(key).or_else(|| value(key, key).filter(|_| inherits))
-    })
+    });
+    // A key or a chain that a placeholder took from a file is renewed with that file, like a store.
+    let has_own_store = stores[0].iter().any(|key| own(key).is_some());
+    for key in ["ssl.keystore.key", "ssl.keystore.certificate.chain"] {
+        let name = match has_own_store {
+            true => listener.key(key),
+            false => key.to_owned(),
+        };
+        let file = layers.static_values().files.get(&name);
+        if let Some(path) = file.filter(|_| layers.broker_dynamic(&name).is_none()) {
+            settings.read_from_file(key, path);
+        }
+    }
+    settings
 }
 
 /// Reads the files that `settings` name.

@@ -46,6 +46,8 @@ pub(super) fn fill(
             }
             (Ok(filled), None) => {
                 values.set(key, filled, origin.clone());
+                let file = providers.file_of(text);
+                values.files.extend(file.map(|path| (key.to_owned(), path)));
                 continue;
             }
             (Err(why), None) if has_effect => why,

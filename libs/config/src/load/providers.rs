@@ -92,6 +92,15 @@ impl<'a> Providers<'a> {
         Ok((copied_to > 0).then(|| (filled + &text[copied_to..]).trim().to_owned()))
     }
 
+    /// Returns the path of a file if `text` is one placeholder for that file's contents.
+    pub(super) fn file_of(&self, text: &str) -> Option<String> {
+        let found = PLACEHOLDER.captures(text)?;
+        let class = self.setting(&found["name"], "class")?;
+        let path = self.folder.join(found.name("path")?.as_str());
+        (found[0] == *text.trim() && class.ends_with(DIRECTORY))
+            .then(|| path.join(&found["key"]).display().to_string())
+    }
+
     fn is_declared(&self, name: &str) -> bool {
         let names = self.settings.get(KEY);
         names.is_some_and(|names| names.split(',').any(|one| one.trim() == name))

@@ -1,7 +1,7 @@
 //! The `ssl.*` settings of one listener or client, and the parts of their interpretation that need
 //! no files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -39,11 +39,15 @@ pub const KEYS: &[&str] = &[
 const TRUST_STORE: &str = "ssl.truststore.";
 
 #[derive(Clone, PartialEq, Eq)]
-pub struct Settings(BTreeMap<&'static str, String>);
+pub struct Settings {
+    values: BTreeMap<&'static str, String>,
+    /// The keys for PEM text whose value is the path of a file with that text.
+    in_files: BTreeSet<&'static str>,
+}
 
 impl fmt::Debug for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(self.0.keys()).finish()
+        f.debug_set().entries(self.values.keys()).finish()
     }
 }
 
@@ -51,9 +55,9 @@ impl Material {
     /// Replaces the trust store by one that was read from [`Settings::trust_store`].
     pub fn with_trust_store(mut self, store: Material) -> Material {
         self.settings
-            .0
+            .values
             .retain(|key, _| !key.starts_with(TRUST_STORE));
-        self.settings.0.extend(store.settings.0);
+        self.settings.values.extend(store.settings.values);
         self.files.retain(|key, _| !key.starts_with(TRUST_STORE));
         self.files.extend(store.files);
         self
@@ -63,7 +67,16 @@ impl Material {
 impl Settings {
     pub fn new<'a>(value_of: impl Fn(&str) -> Option<&'a str>) -> Settings {
         let set = |key: &&'static str| Some((*key, value_of(key)?.trim().to_owned()));
-        Settings(KEYS.iter().filter_map(set).collect())
+        Settings {
+            values: KEYS.iter().filter_map(set).collect(),
+            in_files: BTreeSet::new(),
+        }
+    }
+
+    /// Replaces the PEM text of `key` by the contents of a file.
+    pub fn read_from_file(&mut self, key: &'static str, path: &str) {
+        self.values.insert(key, path.to_owned());
+        self.in_files.insert(key);
     }
 
     /// Validates the settings as far as possible without reading the files.
@@ -78,7 +91,8 @@ impl Settings {
         read: impl Fn(&str) -> Result<Vec<u8>, String>,
     ) -> Result<Material, TlsError> {
         let mut files = BTreeMap::new();
-        for key in KEYS.iter().filter(|key| key.ends_with(".location")) {
+        let locations = KEYS.iter().filter(|key| key.ends_with(".location"));
+        for key in locations.chain(&self.in_files) {
             if let Some(path) = self.get(key) {
                 files.insert(*key, read(path).map_err(|why| TlsError::new(key, why))?);
             }
@@ -90,7 +104,9 @@ impl Settings {
     /// Returns the settings of the trust store alone.
     pub fn trust_store(&self) -> Settings {
         let mut settings = self.clone();
-        settings.0.retain(|key, _| key.starts_with(TRUST_STORE));
+        settings
+            .values
+            .retain(|key, _| key.starts_with(TRUST_STORE));
         settings
     }
 
@@ -101,7 +117,7 @@ impl Settings {
     /// Returns a key's value. An empty value, which templates write, counts as unset. So does
     /// `probe`, librdkafka's value for the system's CAs.
     pub(super) fn get(&self, key: &str) -> Option<&str> {
-        let value = self.0.get(key)?.as_str();
+        let value = self.values.get(key)?.as_str();
         (!value.is_empty() && (key, value) != ("ssl.ca.location", "probe")).then_some(value)
     }
 
@@ -118,7 +134,7 @@ impl Settings {
     }
 
     pub(super) fn checks_names(&self) -> bool {
-        let algorithm = self.0.get("ssl.endpoint.identification.algorithm");
+        let algorithm = self.values.get("ssl.endpoint.identification.algorithm");
         !matches!(algorithm.map(String::as_str), Some("" | "none"))
     }
 
