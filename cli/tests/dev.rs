@@ -33,6 +33,31 @@ fn clients_see_the_faults_that_a_test_requests() {
 }
 
 #[test]
+fn a_suite_logs_in_cleans_up_and_resets() {
+    pytest("test_suites.py");
+}
+
+#[test]
+fn the_default_http_port_is_used_only_while_it_is_free() {
+    require!(NAMESPACES);
+    let script = r#"ip link set lo up
+        "$0" dev --memory --port 9092 -- sh -c 'echo $OTTLA_HTTP
+            "$0" dev --memory --port 9093 -- printenv OTTLA_HTTP
+            ("$0" dev --memory --port 9094 -o json &) | head -n 1' "$0""#;
+    let mut command = Command::new("unshare");
+    let output = command.args(["--net", "sh", "-c", script, OTTLA]).output();
+    let output = String::from_utf8(output.unwrap().stdout).unwrap();
+    let [first, second, single] = Vec::from_iter(output.lines())[..] else {
+        panic!("{output}");
+    };
+    assert_eq!(first, "http://127.0.0.1:8080");
+    let single: serde_json::Value = serde_json::from_str(single).unwrap();
+    for other in [second, single["http"].as_str().unwrap()] {
+        assert!(other.starts_with("http://") && other != first, "{other}");
+    }
+}
+
+#[test]
 fn commands_backups_and_links_log_in_to_hosted_kafka() {
     pytest("test_hosted.py");
 }

@@ -46,6 +46,7 @@ mod share;
 mod share_command;
 mod start;
 mod streams_groups;
+mod strict;
 mod tables;
 mod three_brokers;
 mod tier;

@@ -1,36 +1,39 @@
 //! `ottla dev`: starts one broker without configuration, for a first try, for development and for
-//! tests. With several brokers, a command, a seed or faults, this process supervises the brokers
-//! instead (`supervised.rs`).
+//! tests. With several brokers, a command, a seed, users, faults or resets, this process supervises
+//! the brokers instead (`supervised.rs`).
 
 mod addresses;
+mod banner;
 mod cleanup;
 mod cluster;
 mod command;
 mod demo;
+mod environment;
 mod layout;
+mod orders;
+mod orphans;
 mod seed;
 mod supervised;
+mod users;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Instant;
 
 use clap::Args;
-use ottla_config::Notice;
-use ottla_config::load::Sources;
+use ottla_config::load::{Loaded, Sources};
+use ottla_config::{Notice, Origin};
 use ottla_faults::Rule;
 use ottla_server::REGISTRY_KEY;
 use ottla_server::logging::Output;
-use ottla_server::node::{Node, log_dirs};
 use ottla_server::start::Storage;
 use rustix::process::{Signal, getpid, kill_process};
 
 use super::server::{PortFlags, refused, run_until_stopped, signals, start};
 use crate::fault::Outcome;
-use crate::output::{OutputFormat, log_notice};
-use crate::profiles;
-use crate::tips::program;
+use crate::output::OutputFormat;
 use addresses::Addresses;
+use users::User;
 
 #[derive(Debug, Args)]
 pub(crate) struct DevArgs {
@@ -43,8 +46,8 @@ pub(crate) struct DevArgs {
     /// Port for the Kafka protocol; 0 takes a free one [default: 9092, or 0 with a command]
     #[arg(long)]
     port: Option<u16>,
-    /// HTTP port for the console, API, health and metrics [default: 8080, or 0 if --port is 0 and
-    /// there is a command, a cluster or -o json]
+    /// HTTP port for the console, API, health and metrics [default: 8080, or 0 if that is in use,
+    /// or if --port is 0 and there is a command, a cluster or -o json]
     #[arg(long)]
     http_port: Option<u16>,
     /// Port of the schema registry [default: 8081, or any free port if --port or --http-port is 0]
@@ -58,6 +61,16 @@ pub(crate) struct DevArgs {
     /// lags. Deleted topics can be undeleted for an hour
     #[arg(long)]
     demo: bool,
+    /// Refuse what a default Apache Kafka refuses; durability, replication and timing stay the same
+    #[arg(long, conflicts_with = "demo")]
+    strict: bool,
+    /// Require a login with SASL PLAIN or SCRAM, and add this user; may be repeated
+    #[arg(long = "user", value_name = "NAME:PASSWORD", conflicts_with = "demo")]
+    users: Vec<User>,
+    /// Offer a URL that resets the brokers; with --memory, a command, a seed, a user, faults or a
+    /// cluster imply this
+    #[arg(long, requires = "memory", conflicts_with = "demo")]
+    resettable: bool,
     /// Load the topics, schemas, records and fault rules of this YAML file at the start
     #[arg(long, value_name = "FILE")]
     seed: Option<PathBuf>,
@@ -80,8 +93,8 @@ pub(crate) struct DevArgs {
     /// Set a broker configuration key; may be repeated
     #[arg(long = "override", value_name = "KEY=VALUE")]
     overrides: Vec<String>,
-    /// Run this command with OTTLA_BOOTSTRAP, OTTLA_HTTP and OTTLA_REGISTRY set, then stop and
-    /// return its exit code
+    /// Run this command with OTTLA_BOOTSTRAP, OTTLA_HTTP, OTTLA_REGISTRY and OTTLA_RESET set, then
+    /// stop and return its exit code
     #[arg(last = true)]
     command: Vec<OsString>,
 }
@@ -91,6 +104,8 @@ const FLAGS: PortFlags = PortFlags {
     http: "--http-port",
     registry: "--registry-port",
 };
+const HTTP_KEY: &str = "ottla.http.listeners";
+const HTTP_PORT: u16 = 8080;
 const REGISTRY_PORT: u16 = 8081;
 
 /// Defaults for development. The environment and `--override` take precedence.
@@ -98,11 +113,18 @@ const DEFAULTS: &[(&str, &str)] = &[
     ("node.id", "1"),
     ("process.roles", "broker,controller"),
     ("listeners", "PLAINTEXT://localhost:9092"),
-    ("ottla.http.listeners", "http://127.0.0.1:8080"),
+    (HTTP_KEY, "http://127.0.0.1:8080"),
     ("log.dirs", "./ottla-data"),
     ("group.initial.rebalance.delay.ms", "0"),
     ("log.segment.bytes", "134217728"),
     ("ottla.log.level", "warn"),
+];
+
+/// The defaults that `--strict` adds.
+const STRICT: &[(&str, &str)] = &[
+    ("ottla.strict.requests", "true"),
+    ("ottla.strict.topic.keys", "true"),
+    ("ottla.validation", "strict"),
 ];
 
 impl DevArgs {
@@ -140,7 +162,7 @@ impl DevArgs {
             .port
             .map(|port| format!("listeners=PLAINTEXT://{}:{port}", layout::host(port == 0)));
         let http = self.http_port;
-        let http = http.map(|port| format!("ottla.http.listeners=http://127.0.0.1:{port}"));
+        let http = http.map(|port| format!("{HTTP_KEY}=http://127.0.0.1:{port}"));
         let data = self
             .data
             .as_ref()
@@ -153,6 +175,53 @@ impl DevArgs {
             .into_iter()
             .flatten();
         options.chain(self.overrides.iter().cloned()).collect()
+    }
+
+    fn sources(&self, overrides: &[String]) -> Outcome<Sources> {
+        let mut sources = Sources::from_system(None, overrides).map_err(|error| refused(&error))?;
+        let defaults = DEFAULTS.iter().chain(STRICT.iter().filter(|_| self.strict));
+        let defaults = defaults
+            .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
+            .chain([(REGISTRY_KEY.to_owned(), self.registry_listener())]);
+        sources.defaults.extend(defaults);
+        Ok(sources)
+    }
+
+    /// Loads the configuration of the broker in this process.
+    fn load(&self, prints_json: bool) -> Outcome<Loaded> {
+        let load = |sources: Sources| sources.load().map_err(|error| refused(&error));
+        let mut sources = self.sources(&self.overrides())?;
+        let mut loaded = load(sources.clone())?;
+        let has_default_http = loaded
+            .config
+            .static_values
+            .named_by_operator(HTTP_KEY)
+            .is_none();
+        let takes_any_port = prints_json && self.http_port() == Some(0);
+        if has_default_http && (takes_any_port || layout::unless_busy(HTTP_PORT) == 0) {
+            let any_port = (HTTP_KEY.to_owned(), "http://127.0.0.1:0".to_owned());
+            sources.defaults.push(any_port);
+            loaded = load(sources)?;
+        }
+        loaded.config.replication.skips_listening = true;
+        loaded.config.undeletes_schemas = self.memory || self.disposable;
+        if !self.member {
+            environment::report_applied(&loaded);
+        }
+        loaded.notices.retain(|notice| match notice {
+            // The warning about a temporary directory does not apply.
+            Notice::Dangerous {
+                key: "log.dirs", ..
+            } => !self.disposable,
+            // A variable that resembles no broker key belongs to the application under test.
+            Notice::UnknownKey {
+                origin: Origin::Environment { .. },
+                suggestion: None,
+                ..
+            } => !self.member,
+            _ => true,
+        });
+        Ok(loaded)
     }
 }
 
@@ -167,50 +236,23 @@ pub(crate) fn run(args: &DevArgs, output: OutputFormat) -> Outcome {
     let prints_json = matches!(output, OutputFormat::Json | OutputFormat::Ndjson);
     let brokers = args.brokers.unwrap_or_else(|| layout::brokers_of(args));
     let has_faults = args.faults || !args.rules.is_empty();
-    if brokers > 1 || has_faults || args.seed.is_some() || !args.command.is_empty() {
+    let has_setup = args.seed.is_some() || !args.users.is_empty() || args.resettable;
+    if brokers > 1 || has_faults || has_setup || !args.command.is_empty() {
         return supervised::run(args, brokers, prints_json);
     }
     #[allow(clippy::disallowed_methods)] // measures the startup time for the banner
     let began = Instant::now();
-    let sources = Sources::from_system(None, &args.overrides());
-    let mut sources = sources.map_err(|error| refused(&error))?;
-    let defaults = DEFAULTS.iter();
-    let defaults = defaults
-        .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
-        .chain([(REGISTRY_KEY.to_owned(), args.registry_listener())]);
-    sources.defaults.extend(defaults);
-    if prints_json && args.http_port() == Some(0) {
-        let any_port = (
-            "ottla.http.listeners".to_owned(),
-            "http://127.0.0.1:0".to_owned(),
-        );
-        sources.defaults.push(any_port);
-    }
     let storage = if args.memory {
         Storage::Memory
     } else {
         Storage::Disk
     };
-    let mut loaded = sources.load().map_err(|error| refused(&error))?;
-    loaded.config.replication.skips_listening = true;
-    if args.disposable {
-        // The warning about a temporary directory does not apply.
-        loaded.notices.retain(|notice| {
-            !matches!(
-                notice,
-                Notice::Dangerous {
-                    key: "log.dirs",
-                    ..
-                }
-            )
-        });
-    }
-    let node = start(loaded, storage, Output::Stderr, &FLAGS)?;
+    let node = start(args.load(prints_json)?, storage, Output::Stderr, &FLAGS)?;
     let signals = signals()?;
     if prints_json {
         Addresses::of(&node).print()
     } else {
-        print_banner(&node, storage, began.elapsed().as_millis())
+        banner::print_of_node(&node, storage, began.elapsed().as_millis())
     }
     if args.demo {
         let addresses = node.running.kafka_addresses().iter();
@@ -229,66 +271,4 @@ fn signal_at_eof(signal: Signal) {
         let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
         let _ = kill_process(getpid(), signal);
     });
-}
-
-/// Prints the banner: the broker's addresses and commands to try.
-fn print_banner(Node { running, http, .. }: &Node, storage: Storage, ready_ms: u128) {
-    let kept = match storage {
-        Storage::Disk => format!("data in {} (kept)", log_dirs(&running.broker().config)),
-        Storage::Memory => "data in memory (gone at the end)".to_owned(),
-    };
-    log_notice(&format!(
-        "  ottla {}  single node, {kept}, {ready_ms} ms to ready",
-        env!("CARGO_PKG_VERSION")
-    ));
-    let kafka = running.kafka_addresses();
-    let addresses: Vec<_> = kafka
-        .iter()
-        .map(|(_, address)| address.to_string())
-        .collect();
-    log_notice(&format!("  Kafka    {}", addresses.join(", ")));
-    for address in http.addresses() {
-        log_notice(&format!(
-            "  HTTP     http://{address}  the console, in a browser; also /ready  /metrics"
-        ));
-    }
-    name_registry(http.registry_urls());
-    name_build();
-    let client = client_command(&addresses);
-    log_notice(&format!(
-        "  Try:     echo hello | {client} produce greetings"
-    ));
-    log_notice(&format!("           {client} consume greetings -n 1"));
-    log_notice("  Ctrl-C stops it cleanly");
-}
-
-fn name_build() {
-    if cfg!(debug_assertions) {
-        log_notice("  Build    for development, and slow; to measure, use scripts/run --release");
-    }
-}
-
-fn name_registry(urls: &[String]) {
-    if !urls.is_empty() {
-        log_notice(&format!(
-            "  Schemas  {}  the schema registry",
-            urls.join(",")
-        ));
-    }
-}
-
-/// Returns the command that invokes this program, with `-b` unless the broker is at the default
-/// address.
-fn client_command(addresses: &[String]) -> String {
-    let program = program();
-    let asks_elsewhere = !matches!(profiles::chosen(None), Ok(None))
-        || ["OTTLA_PROFILE", "OTTLA_BOOTSTRAP"]
-            .iter()
-            .any(|name| std::env::var_os(name).is_some());
-    match addresses.first() {
-        Some(address) if asks_elsewhere || !address.ends_with(":9092") => {
-            format!("{program} -b {address}")
-        }
-        _ => program,
-    }
 }

@@ -19,12 +19,15 @@ const RULE_COLUMNS: &[&str] = &[
     "id",
     "api",
     "topic",
+    "partition",
+    "group",
     "client",
     "broker",
     "error",
     "delay_ms",
     "close",
     "lose_response",
+    "after",
     "count",
     "applied",
 ];
@@ -42,8 +45,9 @@ pub(crate) struct FaultsArgs {
 enum FaultsCommand {
     /// Add a rule for the next requests
     ///
-    /// The fields api, topic, client and broker select requests, and count says how many (default:
-    /// 1). The rule needs one of error=NAME, delay_ms=N, close and lose_response.
+    /// The fields api, topic, partition, group, client and broker select requests, and count says
+    /// how many (default: 1). The rule needs one of error=NAME, delay_ms=N, close and
+    /// lose_response. With after, the broker applies the request before the error or the delay.
     Add {
         /// The rule's fields, such as api=Produce count=2 error=NOT_ENOUGH_REPLICAS
         #[arg(required = true)]
@@ -51,7 +55,7 @@ enum FaultsCommand {
     },
     /// List the rules, and how often each was applied
     List,
-    /// Remove all rules
+    /// Remove all rules, and release the requests that they delay
     Clear,
     /// Remove all members from a group, so that they join again
     Rebalance {
@@ -64,6 +68,10 @@ enum FaultsCommand {
     Kill(BrokerArgs),
     /// Start a stopped broker, and wait until it is in sync
     Start(BrokerArgs),
+    /// Freeze a broker's process; its connections stay open
+    Pause(BrokerArgs),
+    /// Let a paused broker continue
+    Resume(BrokerArgs),
 }
 
 #[derive(Debug, Args)]
@@ -103,6 +111,8 @@ pub(crate) fn run(args: &FaultsArgs, client: &ClientArgs) -> Outcome {
         FaultsCommand::Stop(broker) => control(broker, "stop"),
         FaultsCommand::Kill(broker) => control(broker, "kill"),
         FaultsCommand::Start(broker) => control(broker, "start"),
+        FaultsCommand::Pause(broker) => control(broker, "pause"),
+        FaultsCommand::Resume(broker) => control(broker, "resume"),
     };
     let rows = match answer? {
         Value::Array(rows) => rows,

@@ -72,6 +72,16 @@ def test_nothing_is_left(tmp_path: Path, sent: int | None, has_terminal: bool) -
         until(lambda: all(map(is_gone, pids)) and not list(tmp_path.iterdir()))
 
 
+def test_a_paused_broker_ends_when_its_supervisor_is_killed(tmp_path: Path) -> None:
+    with start(tmp_path, "--port=0", "--faults") as dev:
+        ready = json.loads(dev.stdout.readline())
+        ottla("faults", "--http", ready["http"], "pause", 1)
+        pid = ready["brokers"][0]["pid"]
+        assert ") T " in Path(f"/proc/{pid}/stat").read_text()
+        dev.kill()
+    until(lambda: is_gone(pid))
+
+
 def test_a_daemon_survives(tmp_path: Path) -> None:
     script = "exec 3<&0; setsid sh -c 'echo; read line <&3; echo alive >&2' 2> said & exit"
     with start(tmp_path, "--", "sh", "-c", f"({script}) | head -n 1") as dev:

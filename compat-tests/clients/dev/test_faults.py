@@ -7,7 +7,8 @@ from contextlib import closing
 import kafka
 import pytest
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
-from driver import PATIENCE, ottla, run, until
+from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
+from driver import OTTLA, PATIENCE, ottla, run, until
 from pytest_ottla import Cluster, OttlaError
 
 pytestmark = pytest.mark.ottla(faults=True)
@@ -62,6 +63,96 @@ def test_only_a_lost_response_without_idempotence_duplicates(
     rule = ottla_broker.fault(api="Produce", **{action: True})
     assert send(ottla_broker, "t", "a", enable_idempotence=is_idempotent) == [0]
     assert stored(ottla_broker, "t")[1:] == ["a"] * copies and rule.applied == 1
+
+
+@pytest.mark.parametrize(
+    ("fields", "copies"),
+    [
+        ({"error": "REQUEST_TIMED_OUT"}, 2),
+        ({"error": "NOT_ENOUGH_REPLICAS_AFTER_APPEND"}, 2),
+        ({"error": "NOT_ENOUGH_REPLICAS"}, 1),
+        ({"error": "REQUEST_TIMED_OUT", "after": False}, 1),
+        ({"error": "NOT_LEADER_OR_FOLLOWER", "after": True}, 2),
+    ],
+)
+def test_an_error_can_follow_the_append(
+    ottla_broker: Cluster, fields: dict[str, object], copies: int
+) -> None:
+    rule = ottla_broker.fault(api="Produce", **fields)
+    assert send(ottla_broker, "t", "a") == [0]
+    assert stored(ottla_broker, "t") == ["a"] * copies and rule.applied == 1
+
+
+@pytest.mark.parametrize("after", [False, True])
+def test_clearing_releases_a_delayed_request(ottla_broker: Cluster, after: bool) -> None:
+    assert send(ottla_broker, "t", "a") == [0]
+    rule = ottla_broker.fault(api="Produce", delay_ms=3_600_000, after=after)
+    timeouts = {"socket.timeout.ms": 300_000, "request.timeout.ms": 300_000}
+    producer = Producer({"bootstrap.servers": ottla_broker.bootstrap, **timeouts})
+    producer.produce("t", "b")
+    until(lambda: rule.applied and stored(ottla_broker, "t") == ["a", "b"][: 1 + after])
+    assert producer.flush(0.2) == 1
+    ottla_broker.clear_faults()
+    assert producer.flush(PATIENCE) == 0 and stored(ottla_broker, "t") == ["a", "b"]
+
+
+@pytest.mark.parametrize("action", [{"close": True}, {"error": 6}, {"delay_ms": 3_600_000}])
+def test_a_waiting_fetch_is_selected(ottla_broker: Cluster, action: dict[str, object]) -> None:
+    send(ottla_broker, "t", "a")
+    first = ottla_broker.fault(api="Fetch", delay_ms=0)
+    config = {"group.id": "g", "fetch.wait.max.ms": 250_000, "socket.timeout.ms": 300_000}
+    with closing(Consumer({"bootstrap.servers": ottla_broker.bootstrap, **config})) as consumer:
+        consumer.assign([TopicPartition("t", 0, 1)])
+        until(lambda: first.applied)
+        rule = ottla_broker.fault(api="Fetch", topic="t", count=1_000_000, **action)
+        until(lambda: rule.applied)
+        send(ottla_broker, "t", "b")
+        assert all(it.error() for it in consumer.consume(1, 0.5))
+        ottla_broker.clear_faults()
+        until(lambda: (record := consumer.poll(1)) and record.value() == b"b")
+
+
+@pytest.mark.parametrize("after", [False, True])
+def test_a_rule_selects_one_partition_of_one_group(ottla_broker: Cluster, after: bool) -> None:
+    ottla("-b", ottla_broker.bootstrap, "topic", "create", "t", "--partitions=2")
+    fields = {"api": "OffsetCommit", "error": "OFFSET_METADATA_TOO_LARGE", "after": after}
+    other = ottla_broker.fault(group="other", **fields)
+    ottla_broker.fault(group="g/1", topic="t", partition=1, **fields)
+    both = [TopicPartition("t", 0, 1), TopicPartition("t", 1, 1)]
+    with member(ottla_broker) as consumer:
+        consumer.committed(both, PATIENCE)
+        with pytest.raises(KafkaException, match="OFFSET_METADATA_TOO_LARGE"):
+            consumer.commit(offsets=both, asynchronous=False)
+        assert [it.offset == 1 for it in consumer.committed(both, PATIENCE)] == [True, after]
+    assert other.applied == 0
+    with pytest.warns(UserWarning, match="group=other"):
+        ottla_broker.close()
+
+
+def test_a_paused_broker_is_silent_and_the_registry_answers(ottla_cluster: Cluster) -> None:
+    def register(name: str) -> int:
+        registry = SchemaRegistryClient({"url": ottla_cluster.registry, "max.retries": 9})
+        return registry.register_schema(name, Schema(f'"{name}"', "AVRO"))
+
+    assert register("int") == 1
+    ottla_cluster.pause(1)
+    first = ottla_cluster.brokers[0]
+    silent = run("-b", first.address, "--timeout=1s", "topic", "list")
+    assert silent.returncode != 0 and "refused" not in silent.stderr
+    assert status(ottla_cluster.registry, "GET", "/schemas/types") == 200
+    ottla_cluster.resume(1)
+    assert ottla("-b", first.address, "produce", "t", "a", "-o", "json")
+    ottla_cluster.kill(1)
+    assert register("long") == 2
+    with pytest.raises(OttlaError, match="not running"):
+        ottla_cluster.pause(1)
+
+
+def test_a_rule_that_selected_nothing_is_reported_at_the_end() -> None:
+    rules = ["--fault=api=Produce,topic=misspelt,close", "--fault=api=Produce,delay_ms=0"]
+    done = run("dev", "--memory", *rules, "--", OTTLA, "produce", "t", "a")
+    assert done.returncode == 0 and done.stderr.count("has not selected") == 1
+    assert "api=Produce,close,count=1,topic=misspelt" in done.stderr
 
 
 def test_a_delay_keeps_the_order_also_without_acknowledgements(ottla_broker: Cluster) -> None:
@@ -131,7 +222,8 @@ def test_a_transaction_can_be_fenced(ottla_broker: Cluster) -> None:
 def test_a_cluster_keeps_its_records_and_replicates_past_rules(ottla_cluster: Cluster) -> None:
     rule = ottla_cluster.fault(api="Fetch", count=1_000, close=True)
     assert send(ottla_cluster, "t", "a", enable_idempotence=True) == [0] and rule.applied == 0
-    ottla_cluster.clear_faults()
+    with pytest.warns(UserWarning, match="api=Fetch,close,count=1000 has not selected"):
+        ottla_cluster.clear_faults()
     ottla_cluster.stop(1)
     assert status(ottla_cluster.http, "GET", "/ready") == 503
     assert send(ottla_cluster, "t", "b", enable_idempotence=True) == [0]

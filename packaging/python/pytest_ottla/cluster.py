@@ -9,6 +9,7 @@ import os
 import subprocess
 import sys
 import tempfile
+import warnings
 from collections.abc import Mapping
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
@@ -17,6 +18,7 @@ from urllib.parse import quote, urlsplit
 
 # This exceeds the time that `ottla dev` gives a broker to start or stop.
 _TIMEOUT_SECONDS = 150
+_UNUSED_RULE = "warning: the fault rule "
 
 
 class OttlaError(Exception):
@@ -65,9 +67,14 @@ class Cluster:
         seed: str | os.PathLike[str] | None = None,
         config: Mapping[str, str | float | bool] | None = None,
         faults: bool = False,
+        strict: bool = False,
+        users: Mapping[str, str] | None = None,
     ) -> None:
         command = [_binary(), "dev", "--memory", "--port=0", "--output=json", "--exit-on-eof"]
-        command.append(f"--brokers={brokers}")
+        command += [f"--brokers={brokers}", "--resettable"]
+        command += [f"--user={name}:{password}" for name, password in (users or {}).items()]
+        if strict:
+            command.append("--strict")
         if seed is not None:
             command.append(f"--seed={os.fspath(seed)}")
         if faults:
@@ -91,6 +98,7 @@ class Cluster:
             )
             stack.enter_context(process)
             stack.callback(process.terminate)
+            self._process = process
             assert process.stdout is not None
             line = process.stdout.readline()
             if not line:
@@ -101,6 +109,8 @@ class Cluster:
         self.bootstrap: str = addresses["bootstrap"]
         self.http: str = addresses["http"]
         self.registry: str = addresses["registry"]
+        self._reset_url: str = addresses["reset"]
+        self._warnings_given = 0
         self.brokers = [
             Broker(it["id"], it["address"], it["http"], it["registry"])
             for it in addresses["brokers"]
@@ -116,16 +126,27 @@ class Cluster:
         """Stops the brokers, and prints their warnings, which pytest shows for a failed test."""
         with self._resources:
             if not self._log.closed:
+                self._process.terminate()
+                self._process.wait()
                 sys.stderr.write(self._read_log())
+                self._warn_of_unused_rules()
+
+    def reset(self) -> None:
+        """Returns the brokers to their first state, with the same addresses, users and seed."""
+        self._call("POST", "reset", url=self._reset_url)
+        self._warn_of_unused_rules()
 
     def fault(
         self,
         *,
         api: str | None = None,
         topic: str | None = None,
+        partition: int | None = None,
+        group: str | None = None,
         client: str | None = None,
         broker: int | None = None,
         count: int = 1,
+        after: bool | None = None,
         error: str | int | None = None,
         delay_ms: int | None = None,
         close: bool = False,
@@ -135,9 +156,12 @@ class Cluster:
         rule = {
             "api": api,
             "topic": topic,
+            "partition": partition,
+            "group": group,
             "client": client,
             "broker": broker,
             "count": count,
+            "after": after,
             "error": error,
             "delay_ms": delay_ms,
             "close": close,
@@ -146,7 +170,9 @@ class Cluster:
         return Fault(self, self._call("POST", "faults", json.dumps(rule))["id"])
 
     def clear_faults(self) -> None:
+        """Removes all rules, and releases the requests that they delay."""
         self._call("DELETE", "faults")
+        self._warn_of_unused_rules()
 
     def rebalance(self, group: str) -> None:
         """Removes all members from the group, so that they lose their partitions and rejoin."""
@@ -162,12 +188,25 @@ class Cluster:
         """Starts a stopped broker with its data and ports, and waits until it is in sync."""
         self._call("POST", f"brokers/{broker}/start")
 
+    def pause(self, broker: int = 1) -> None:
+        """Freezes a broker's process. Its connections stay open."""
+        self._call("POST", f"brokers/{broker}/pause")
+
+    def resume(self, broker: int = 1) -> None:
+        self._call("POST", f"brokers/{broker}/resume")
+
+    def _warn_of_unused_rules(self) -> None:
+        lines = [it for it in self._read_log().splitlines() if it.startswith(_UNUSED_RULE)]
+        given, self._warnings_given = self._warnings_given, len(lines)
+        for line in lines[given:]:
+            warnings.warn(line.removeprefix("warning: "), stacklevel=3)
+
     def _read_log(self) -> str:
         self._log.seek(0)
         return self._log.read()
 
-    def _call(self, method: str, path: str, body: str | None = None) -> Any:
-        address = urlsplit(self.http).netloc
+    def _call(self, method: str, path: str, body: str | None = None, url: str = "") -> Any:
+        address = urlsplit(url or self.http).netloc
         with closing(http.client.HTTPConnection(address, timeout=_TIMEOUT_SECONDS)) as connection:
             connection.request(method, f"/dev/{path}", body)
             response = connection.getresponse()

@@ -12,7 +12,8 @@ from pytest_ottla.cluster import Cluster
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
-        "markers", "ottla(brokers, seed, config, faults): the options of Ottla's fixtures"
+        "markers",
+        "ottla(brokers, seed, config, faults, strict, users): the options of Ottla's fixtures",
     )
 
 

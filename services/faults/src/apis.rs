@@ -1,6 +1,8 @@
 //! The APIs whose requests the proxy can decode, to find their topics and to answer with an error.
 
+mod by_partition;
 mod by_topic;
+pub(crate) mod groups;
 mod whole;
 
 #[cfg(test)]
@@ -12,10 +14,12 @@ use ottla_protocol::header::RequestHeader;
 use ottla_protocol::messages::{self as api, Request, Response, TopicName};
 use uuid::Uuid;
 
-/// A topic of a request, which has either the name or the id.
+/// A topic of a request, which has either the name or the id, or one partition of it.
+#[derive(Clone)]
 pub(crate) struct Topic {
     pub(crate) name: TopicName,
     pub(crate) id: Uuid,
+    pub(crate) partition: Option<i32>,
 }
 
 impl Topic {
@@ -23,7 +27,19 @@ impl Topic {
         Topic {
             name: name.clone(),
             id,
+            partition: None,
         }
+    }
+
+    fn at(&self, partition: i32) -> Topic {
+        Topic {
+            partition: Some(partition),
+            ..self.clone()
+        }
+    }
+
+    fn each_of(self, partitions: &[i32]) -> impl Iterator<Item = Topic> {
+        partitions.iter().map(move |index| self.at(*index))
     }
 
     fn named(name: &TopicName) -> Topic {
@@ -39,8 +55,29 @@ pub(crate) struct Failure<'a> {
 
 enum Failed<R> {
     Whole(R),
-    /// The broker serves the rest of the request, and this adds the errors to its response.
+    /// The broker serves the rest of the request, and this puts the errors into its response. They
+    /// replace the broker's results, if it has served the whole request.
     Part(Box<dyn FnOnce(&mut R) + Send>),
+}
+
+impl<R: Default + 'static> Failed<R> {
+    /// `put` puts one of the failed `results` into a response.
+    fn with<T: Send + 'static>(
+        results: Vec<T>,
+        is_whole: bool,
+        put: fn(&mut R, T),
+    ) -> Option<Failed<R>> {
+        if results.is_empty() {
+            return None;
+        }
+        let put_all = move |response: &mut R| results.into_iter().for_each(|it| put(response, it));
+        if !is_whole {
+            return Some(Failed::Part(Box::new(put_all)));
+        }
+        let mut response = R::default();
+        put_all(&mut response);
+        Some(Failed::Whole(response))
+    }
 }
 
 /// Changes a response frame of the broker.
@@ -54,6 +91,7 @@ pub(crate) enum FailedFrames {
 
 trait Fallible: Request<Response: Response> + 'static {
     const HAS_TOPICS: bool = true;
+    const HAS_PARTITIONS: bool = false;
 
     fn topics(&self) -> Vec<Topic> {
         Vec::new()
@@ -67,6 +105,7 @@ trait Fallible: Request<Response: Response> + 'static {
 pub(crate) struct Api {
     pub(crate) key: i16,
     pub(crate) has_topics: bool,
+    pub(crate) has_partitions: bool,
     pub(crate) topics: fn(Bytes, i16) -> Option<Vec<Topic>>,
     pub(crate) fail: fn(&RequestHeader, Bytes, &Failure<'_>) -> Option<FailedFrames>,
 }
@@ -106,6 +145,7 @@ const fn row<R: Fallible>() -> Api {
     Api {
         key: R::KEY,
         has_topics: R::HAS_TOPICS,
+        has_partitions: R::HAS_PARTITIONS,
         topics: |body, version| Some(api::decode_request::<R>(body, version).ok()?.topics()),
         fail: fail::<R>,
     }

@@ -1,5 +1,5 @@
-//! Passes an HTTP request to the routes of `/dev/` or to the broker. It asks the server to close
-//! the connection afterwards, because the next request may be for the other one.
+//! Passes an HTTP request to one of several servers. It asks the server to close the connection
+//! afterwards, because the next request may be for another one.
 
 use std::io;
 
@@ -12,22 +12,22 @@ const HEAD_BYTES_MAX: u64 = 512 << 10;
 const STOPPED: &[u8] =
     b"HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\n\r\nThis broker is not running.\n";
 
-pub(crate) async fn serve(client: TcpStream, routes_port: u16, broker_port: u16) -> io::Result<()> {
+/// `ports_for` returns the ports of the servers for a path. The first one that is open is used.
+pub(crate) async fn serve(
+    client: TcpStream,
+    ports_for: impl FnOnce(&[u8]) -> Vec<u16>,
+) -> io::Result<()> {
     client.set_nodelay(true)?;
     let mut client = BufReader::new(client);
     let head = read_head(&mut client).await?;
-    let path = head.split(|byte| *byte == b' ').nth(1).unwrap_or_default();
-    let port = if path.starts_with(b"/dev/") {
-        routes_port
-    } else {
-        broker_port
-    };
-    let Ok(mut server) = connect(port).await else {
-        return client.write_all(STOPPED).await;
-    };
-    server.write_all(&head).await?;
-    tokio::io::copy_bidirectional(&mut client, &mut server).await?;
-    Ok(())
+    for port in ports_for(head.split(|byte| *byte == b' ').nth(1).unwrap_or_default()) {
+        if let Ok(mut server) = connect(port).await {
+            server.write_all(&head).await?;
+            tokio::io::copy_bidirectional(&mut client, &mut server).await?;
+            return Ok(());
+        }
+    }
+    client.write_all(STOPPED).await
 }
 
 /// Reads the request line and the headers, and replaces the header `Connection`.

@@ -1,15 +1,23 @@
 //! A fault rule as users write it, in JSON, in YAML or as `NAME=VALUE` pairs, and its validation.
 
+use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
 use ottla_client::cluster::closest;
 use ottla_protocol::api;
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::produce_view::PRODUCE_KEY;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::apis::{self, Api};
+use crate::apis::{self, groups};
+
+/// A broker returns these errors to a Produce request only after it has appended the records.
+const AFTER_APPEND: [ErrorCode; 2] = [
+    ErrorCode::REQUEST_TIMED_OUT,
+    ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND,
+];
 
 /// A request is selected if it matches every selector that is present.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -20,6 +28,8 @@ use crate::apis::{self, Api};
 pub struct Rule {
     api: Option<String>,
     pub(crate) topic: Option<String>,
+    pub(crate) partition: Option<i32>,
+    pub(crate) group: Option<String>,
     pub(crate) client: Option<String>,
     pub(crate) broker: Option<u16>,
     #[serde(default = "once")]
@@ -31,6 +41,8 @@ pub struct Rule {
     close: bool,
     #[serde(default)]
     lose_response: bool,
+    /// Whether the broker applies the request before the error or the delay.
+    after: Option<bool>,
 }
 
 fn once() -> u32 {
@@ -49,18 +61,23 @@ impl Rule {
     /// Refuses a rule that could never take effect in a cluster of this size, with the reason.
     pub fn check(&self, brokers: u16) -> Result<(), String> {
         let key = self.api_key()?;
-        let row = key.and_then(apis::find);
-        if matches!(self.action()?, Action::Error(_)) && row.is_none() {
-            return Err(format!(
-                "`error` needs one of these as `api`: {}",
-                api_names(|_| true)
-            ));
+        let action = self.action()?;
+        if matches!(action, Action::Error(_)) && key.and_then(apis::find).is_none() {
+            let names = api_names(|key| apis::find(key).is_some());
+            return Err(format!("`error` needs one of these as `api`: {names}"));
         }
-        if self.topic.is_some() && key.is_some() && !row.is_some_and(|row| row.has_topics) {
-            let names = api_names(|row| row.has_topics);
-            return Err(format!(
-                "`topic` selects only requests of these APIs: {names}"
-            ));
+        if self.after.is_some() && matches!(action, Action::Close | Action::LoseResponse) {
+            return Err("`after` goes only with `error` or `delay_ms`".to_owned());
+        }
+        self.check_selectors(key)?;
+        if self
+            .partition
+            .is_some_and(|it| it < 0 || self.topic.is_none())
+        {
+            return Err("`partition` needs a `topic`, and must not be negative".to_owned());
+        }
+        if self.group.as_ref().is_some_and(String::is_empty) {
+            return Err("`group` must be the name of one group".to_owned());
         }
         if let Some(topic) = &self.topic
             && (topic.is_empty() || topic.contains(['*', ',', ' ']))
@@ -73,6 +90,32 @@ impl Rule {
             return Err("`count` must be at least 1".to_owned());
         }
         self.broker.map_or(Ok(()), |id| check_broker(id, brokers))
+    }
+
+    fn check_selectors(&self, key: Option<i16>) -> Result<(), String> {
+        type Has = fn(i16) -> bool;
+        let has_topics: Has = |key| apis::find(key).is_some_and(|row| row.has_topics);
+        let has_partitions: Has = |key| apis::find(key).is_some_and(|row| row.has_partitions);
+        let has_group: Has = |key| groups::find(key).is_some();
+        for (name, is_set, has) in [
+            ("topic", self.topic.is_some(), has_topics),
+            ("partition", self.partition.is_some(), has_partitions),
+            ("group", self.group.is_some(), has_group),
+        ] {
+            if is_set && key.is_some_and(|key| !has(key)) {
+                let names = api_names(has);
+                return Err(format!(
+                    "`{name}` selects only requests of these APIs: {names}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the broker applies a request before the rule's action.
+    pub(crate) fn acts_after(&self, key: i16, action: Action) -> bool {
+        let follows_append = AFTER_APPEND.map(Action::Error).contains(&action);
+        self.after.unwrap_or(key == PRODUCE_KEY && follows_append)
     }
 
     pub(crate) fn api_key(&self) -> Result<Option<i16>, String> {
@@ -107,9 +150,9 @@ pub(crate) fn check_broker(id: u16, brokers: u16) -> Result<(), String> {
     ))
 }
 
-fn api_names(is_listed: impl Fn(&Api) -> bool) -> String {
-    let rows = apis::APIS.iter().filter(|row| is_listed(row));
-    Vec::from_iter(rows.filter_map(|row| Some(api::facts(row.key)?.name))).join(", ")
+fn api_names(is_listed: impl Fn(i16) -> bool) -> String {
+    let listed = api::all().iter().filter(|it| is_listed(it.key));
+    Vec::from_iter(listed.map(|it| it.name)).join(", ")
 }
 
 fn error_code(value: &Value) -> Result<ErrorCode, String> {
@@ -148,16 +191,17 @@ impl FromStr for Rule {
                 .map_or((field, None), |(name, value)| (name, Some(value.trim())));
             let name = name.trim().replace('-', "_");
             let value = match (name.as_str(), value) {
-                ("broker" | "count" | "delay_ms", value) => {
+                ("broker" | "count" | "delay_ms" | "partition", value) => {
                     let number = value.unwrap_or_default().parse::<u32>();
                     number
                         .map_err(|_| format!("`{name}` must be a whole number"))?
                         .into()
                 }
-                ("api" | "topic" | "client" | "error", value) => value
+                ("api" | "topic" | "group" | "client" | "error", value) => value
                     .ok_or_else(|| format!("`{name}` needs a value"))?
                     .into(),
                 (_, None | Some("true")) => Value::Bool(true),
+                ("after", Some("false")) => Value::Bool(false),
                 (_, Some(other)) => other.into(),
             };
             if fields.insert(name.clone(), value).is_some() {
@@ -165,6 +209,22 @@ impl FromStr for Rule {
             }
         }
         serde_json::from_value(fields.into()).map_err(|error| error.to_string())
+    }
+}
+
+/// Writes the fields that are set, as [`Rule::from_str`] reads them.
+impl fmt::Display for Rule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let json = serde_json::json!(self);
+        let fields = json.as_object().into_iter().flatten();
+        let fields = fields.filter_map(|(name, value)| match value {
+            Value::Null => None,
+            Value::Bool(false) if name != "after" => None,
+            Value::Bool(true) => Some(name.clone()),
+            Value::String(text) => Some(format!("{name}={}", text.escape_debug())),
+            other => Some(format!("{name}={other}")),
+        });
+        f.write_str(&Vec::from_iter(fields).join(","))
     }
 }
 
@@ -191,6 +251,13 @@ mod tests {
             ("error=6", "`error` needs one of these"),
             ("api=DescribeConfigs,error=6", "`error` needs one of these"),
             ("api=Heartbeat,topic=t,close", "`topic` selects only"),
+            ("api=Fetch,group=g,close", "`group` selects only"),
+            (
+                "api=Metadata,topic=t,partition=0,close",
+                "`partition` selects only",
+            ),
+            ("partition=0,close", "needs a `topic`"),
+            ("close,after", "`after` goes only with"),
             ("topic=a*,close", "one topic"),
             ("count=0,close", "at least 1"),
             ("delay_ms=1s", "`delay_ms` must be a whole number"),
@@ -204,16 +271,19 @@ mod tests {
     }
 
     #[test]
-    fn an_accepted_rule_means_the_same_as_json() {
+    fn an_accepted_rule_means_the_same_as_json_and_as_text() {
         let fields = "api=offset_commit api=Fetch api= topic=7 client=é count=2 count=-1 broker=1 \
-            error=-1 error=not-coordinator delay-ms=9 close close=no lose_response = é";
+            error=-1 error=not-coordinator delay-ms=9 close close=no lose_response = é \
+            partition=0 group=g after after=false";
         let fields = Vec::from_iter(fields.split(' '));
         let mut random = rand::rngs::StdRng::seed_from_u64(1);
         let mut accepted = 0;
-        for length in (0..5).cycle().take(2_000) {
+        for length in (0..5).cycle().take(4_000) {
             let text = Vec::from_iter(fields.choose_multiple(&mut random, length).copied());
             if let Ok(rule) = checked(&text.join(",")) {
                 let again: Rule = serde_json::from_value(serde_json::json!(rule)).unwrap();
+                assert_eq!(format!("{again:?}"), format!("{rule:?}"));
+                let again = checked(&rule.to_string()).unwrap();
                 assert_eq!(format!("{again:?}"), format!("{rule:?}"));
                 accepted += 1;
             }

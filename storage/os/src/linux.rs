@@ -282,6 +282,12 @@ pub fn kernel_file(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
 }
 
+/// Makes this process the parent of its descendants whose own parent exits. Returns whether the
+/// system offers that.
+pub fn adopt_orphans() -> bool {
+    rustix::process::set_child_subreaper(Some(rustix::process::getpid())).is_ok()
+}
+
 /// A descriptor that another thread can make readable, to end a `poll`.
 pub struct Wakeup(OwnedFd);
 

@@ -139,6 +139,10 @@ pub fn kernel_file(_path: &Path) -> String {
     String::new()
 }
 
+pub fn adopt_orphans() -> bool {
+    false
+}
+
 pub struct Wakeup {
     reader: UnixStream,
     writer: UnixStream,

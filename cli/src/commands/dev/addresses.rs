@@ -11,9 +11,11 @@ use serde_json::json;
 pub(super) struct Addresses {
     /// The addresses of all brokers, separated by commas.
     pub(super) bootstrap: String,
-    /// The URLs of the first broker.
+    /// The URLs of the first broker. With faults, the registry of a cluster has a URL of its own.
     pub(super) http: Option<String>,
     pub(super) registry: Option<String>,
+    /// A POST request to this URL resets the brokers.
+    pub(super) reset: Option<String>,
     pub(super) brokers: Vec<BrokerAddresses>,
 }
 
@@ -32,6 +34,7 @@ impl Addresses {
             bootstrap: Vec::from_iter(brokers.iter().map(|it| &*it.address)).join(","),
             http: brokers.iter().find_map(|it| it.http.clone()),
             registry: brokers.iter().find_map(|it| it.registry.clone()),
+            reset: None,
             brokers,
         }
     }
@@ -66,6 +69,7 @@ impl Addresses {
             ("OTTLA_BOOTSTRAP", Some(&self.bootstrap)),
             ("OTTLA_HTTP", self.http.as_ref()),
             ("OTTLA_REGISTRY", self.registry.as_ref()),
+            ("OTTLA_RESET", self.reset.as_ref()),
             ("OTTLA_PROFILE", None),
         ];
         for (name, value) in variables {

@@ -51,6 +51,11 @@ impl Cleanup {
         Cleanup::start(r#"rm -rf "$1"; sleep 1; rm -rf "$1""#, folder.as_os_str())
     }
 
+    /// Lets a paused broker continue, so that it notices the end of its standard input.
+    pub(super) fn resume(process: &Child) -> io::Result<Cleanup> {
+        Cleanup::start("kill -s CONT $1", process.id().to_string().as_ref())
+    }
+
     /// Kills the shell's own process group, the tree of a process that is named later, and the
     /// processes that have `run_id` in [`RUN_VARIABLE`].
     pub(super) fn kill_processes(run_id: &str) -> io::Result<Cleanup> {

@@ -8,9 +8,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use ottla_faults::{BrokerAction, Listener, Proxy};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use super::addresses::{Addresses, BrokerAddresses};
+use super::cleanup::Cleanup;
 use super::layout::Layout;
 use crate::access::Properties;
 use crate::http::{Address, HttpClient};
@@ -23,6 +24,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct Cluster<'a> {
     layout: &'a Layout<'a>,
     proxy: Option<&'a Proxy>,
+    /// The environment variables that the brokers do not get.
+    skipped: Vec<String>,
     /// The brokers in the order of their ids, which begin at 1.
     members: Vec<Member>,
 }
@@ -37,18 +40,24 @@ struct Process {
     child: Child,
     ready: Arc<OnceLock<BrokerAddresses>>,
     is_stopping: bool,
-    _proxy_port: Option<Listener>,
+    paused: Option<Cleanup>,
+    proxy_port: Option<Listener>,
 }
 
 impl<'a> Cluster<'a> {
-    pub(super) fn start(layout: &'a Layout<'a>, proxy: Option<&'a Proxy>) -> io::Result<Self> {
+    pub(super) fn start(
+        layout: &'a Layout<'a>,
+        proxy: Option<&'a Proxy>,
+        skipped: Vec<String>,
+    ) -> io::Result<Self> {
         let mut cluster = Cluster {
             layout,
             proxy,
+            skipped,
             members: Vec::new(),
         };
         for id in cluster.ids() {
-            cluster.members.push(cluster.spawn(id)?);
+            cluster.members.push(cluster.spawn(id, None)?);
         }
         Ok(cluster)
     }
@@ -61,11 +70,36 @@ impl<'a> Cluster<'a> {
         &mut self.members[usize::from(id - 1)]
     }
 
-    fn spawn(&self, id: u16) -> io::Result<Member> {
+    /// Kills all brokers, and starts empty ones on the same ports.
+    pub(super) fn replace_all(&mut self) -> io::Result<()> {
+        let mut proxy_ports = Vec::new();
+        for member in &mut self.members {
+            proxy_ports.push(match std::mem::replace(member, Member::Stopped) {
+                Member::Running(mut process) => {
+                    process.stop(Signal::KILL);
+                    process.child.wait()?;
+                    process.proxy_port
+                }
+                _ => None,
+            });
+        }
+        self.layout.clear_scratch()?;
+        for (id, proxy_port) in self.ids().zip(proxy_ports) {
+            *self.member(id) = self.spawn(id, proxy_port)?;
+        }
+        Ok(())
+    }
+
+    /// `open_port` is the proxy's port for this broker, if it is still open.
+    fn spawn(&self, id: u16, open_port: Option<Listener>) -> io::Result<Member> {
         let ports = self.layout.ports_of(id).kafka;
-        let proxy_port = self.proxy.map(|it| it.serve_kafka(id, ports)).transpose()?;
+        let new_port = || self.proxy.map(|it| it.serve_kafka(id, ports));
+        let proxy_port = open_port.map(Ok).or_else(new_port).transpose()?;
         let mut command = Command::new(std::env::current_exe()?);
         command.args(self.layout.arguments(id));
+        for variable in &self.skipped {
+            command.env_remove(variable);
+        }
         if !self.layout.args.command.is_empty() {
             // After Ctrl-C, the user's command may need the brokers to clean up.
             command.process_group(0);
@@ -89,7 +123,8 @@ impl<'a> Cluster<'a> {
             child,
             ready,
             is_stopping: false,
-            _proxy_port: proxy_port,
+            paused: None,
+            proxy_port,
         }))
     }
 
@@ -140,7 +175,7 @@ impl<'a> Cluster<'a> {
                     _ => continue,
                 },
                 Member::Exited(at) if at.elapsed() >= RESTART_AFTER => self
-                    .spawn(id)
+                    .spawn(id, None)
                     .unwrap_or_else(|_| Member::Exited(Instant::now())),
                 _ => continue,
             };
@@ -159,20 +194,33 @@ impl<'a> Cluster<'a> {
         let running = self
             .members
             .iter()
-            .filter(|it| matches!(it, Member::Running(_)));
+            .filter(|it| matches!(it, Member::Running(process) if process.paused.is_none()));
         let has_quorum = running.count() > self.members.len() / 2;
         match (action, self.member(id)) {
             // Without a quorum the broker cannot become ready, and the caller starts the next one.
+            (BrokerAction::Start, Member::Running(process)) if process.paused.is_some() => {
+                process.resume();
+            }
             (BrokerAction::Start, Member::Running(process)) => {
                 let is_done = !has_quorum || process.ready.get().is_some_and(is_in_sync);
                 return Ok(is_done && !process.is_stopping);
             }
             (BrokerAction::Start, Member::Exited(_)) => {}
             (BrokerAction::Start, Member::Stopped) => {
-                *self.member(id) = self.spawn(id).map_err(|error| error.to_string())?;
+                *self.member(id) = self.spawn(id, None).map_err(|error| error.to_string())?;
             }
             (BrokerAction::Stop, Member::Running(process)) => process.stop(Signal::TERM),
             (BrokerAction::Kill, Member::Running(process)) => process.stop(Signal::KILL),
+            (BrokerAction::Pause, Member::Running(process)) => {
+                return process.pause().map_err(|error| error.to_string());
+            }
+            (BrokerAction::Resume, Member::Running(process)) => {
+                process.resume();
+                return Ok(true);
+            }
+            (BrokerAction::Pause | BrokerAction::Resume, _) => {
+                return Err(format!("broker {id} is not running; start it first"));
+            }
             (_, member) => {
                 *member = Member::Stopped;
                 return Ok(true);
@@ -190,6 +238,25 @@ impl Process {
             let _ = kill_process(Pid::from_child(&self.child), signal);
         }
         self.is_stopping = true;
+        self.resume();
+    }
+
+    /// Returns whether all threads of the process have stopped.
+    fn pause(&mut self) -> io::Result<bool> {
+        let pid = Pid::from_child(&self.child);
+        if self.paused.is_none() {
+            self.paused = Some(Cleanup::resume(&self.child)?);
+            kill_process(pid, Signal::STOP)?;
+        }
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        Ok(waitid(WaitId::Pid(pid), options)?.is_some())
+    }
+
+    fn resume(&mut self) {
+        if self.paused.is_some() && matches!(self.child.try_wait(), Ok(None)) {
+            let _ = kill_process(Pid::from_child(&self.child), Signal::CONT);
+        }
+        self.paused = None;
     }
 }
 

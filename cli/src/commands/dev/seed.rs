@@ -12,6 +12,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::addresses::Addresses;
+use super::users::User;
 use crate::commands::apply;
 use crate::fault::{Exit, Fault, Outcome};
 use crate::files::read_text;
@@ -25,6 +26,7 @@ const RECORD_OPTIONS: &[&str] = &[
     "key_delimiter",
     "header",
     "partition",
+    "partitioner",
     "tombstone",
     "compression",
     "separator",
@@ -116,10 +118,10 @@ impl Seed {
         })
     }
 
-    pub(super) fn load(&self, addresses: &Addresses) -> Outcome {
+    pub(super) fn load(&self, addresses: &Addresses, user: Option<&User>) -> Outcome {
         for step in &self.steps {
             let failed = |error| refused(&self.path, format!("{}: {error}", step.name));
-            step.run(addresses).map_err(failed)?;
+            step.run(addresses, user).map_err(failed)?;
         }
         Ok(())
     }
@@ -255,7 +257,7 @@ impl Step {
         })
     }
 
-    fn run(&self, addresses: &Addresses) -> io::Result<()> {
+    fn run(&self, addresses: &Addresses, user: Option<&User>) -> io::Result<()> {
         let input = match &self.input {
             Input::File(path) => File::open(path)?,
             Input::Text(text) => {
@@ -266,6 +268,7 @@ impl Step {
             }
         };
         let mut command = Command::new(std::env::current_exe()?);
+        command.args(user.into_iter().flat_map(User::flags));
         addresses.pass_to(command.args(&self.arguments));
         let output = command.stdin(input).stdout(Stdio::null()).output()?;
         let messages = String::from_utf8_lossy(&output.stderr);

@@ -1,42 +1,44 @@
-//! `ottla dev` as a supervisor. It checks its inputs, starts the brokers, loads the seed, activates
-//! the fault rules and runs the user's command, in this order.
+//! `ottla dev` as a supervisor. It checks its inputs, starts the brokers, adds the users, loads the
+//! seed, activates the fault rules and runs the user's command, in this order.
 
-use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
-use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::{Duration, Instant};
 
 use ottla_client::cluster::{Access, ClientOptions};
-use ottla_faults::{BrokerAction, Listener, Proxy, Rule};
+use ottla_faults::{Controls, Listener, Proxy, Rule};
 use ottla_server::signals::Signals;
 
 use super::addresses::Addresses;
 use super::cluster::Cluster;
 use super::command::UserCommand;
-use super::layout::{self, Layout, PROXY_KEYS};
+use super::layout::{LISTENER_KEYS, Layout};
+use super::orders::{self, Orders, READY_MAX, Supervisor};
 use super::seed::Seed;
-use super::{DevArgs, demo, name_build, name_registry};
-use crate::commands::produce::counted;
+use super::{DevArgs, HTTP_KEY, banner, demo, environment, orphans, users};
 use crate::commands::server::signals;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{log_notice, notice};
-use crate::tips::program;
+use crate::output::notice;
 
 const START_POLL_INTERVAL: Duration = Duration::from_millis(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-const READY_MAX: Duration = Duration::from_secs(60);
 const METADATA_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A request over HTTP to stop or start a broker.
-struct Order {
-    broker: u16,
-    action: BrokerAction,
-    received: Instant,
-    reply: Sender<Result<(), String>>,
+/// What the brokers get at their first start, and after each reset.
+struct Setup<'a> {
+    layout: &'a Layout<'a>,
+    proxy: Option<&'a Proxy>,
+    seed: Option<Seed>,
+    rules: Vec<Rule>,
 }
 
 pub(super) fn run(args: &DevArgs, brokers: u16, prints_json: bool) -> Outcome {
-    match run_to_end(args, brokers, prints_json)? {
+    let run = || run_to_end(args, brokers, prints_json);
+    let code = if args.command.is_empty() {
+        run()
+    } else {
+        orphans::adopt_during(run)
+    };
+    match code? {
         0 => Ok(()),
         code => std::process::exit(code),
     }
@@ -53,34 +55,29 @@ fn run_to_end(args: &DevArgs, brokers: u16, prints_json: bool) -> Outcome<i32> {
     let rules = seed.iter().flat_map(|it| &it.faults).chain(&args.rules);
     let rules = Vec::from_iter(rules.cloned());
     let has_faults = args.faults || !rules.is_empty();
-    if has_faults {
-        check_faults(args, &rules, brokers)?;
-    }
+    check(args, &rules, brokers, has_faults)?;
     let mut signals = signals()?;
     let layout = Layout::new(args, brokers, has_faults).map_err(not_started)?;
-    let (order, orders) = mpsc::channel();
-    let proxy = has_faults.then(|| start_proxy(&layout, order));
+    let sources = args.sources(&layout.overrides(1))?;
+    let skipped = environment::review(sources, !args.command.is_empty());
+    let (supervisor, orders) = orders::queue();
+    let proxy = (has_faults || layout.can_reset()).then(|| start_proxy(&layout, supervisor));
     let (proxy, _http_ports) = proxy.transpose().map_err(not_started)?.unzip();
-    // The proxy waits for its requests when it is dropped, so their queue must be dropped first.
-    let mut orders = Orders {
-        new: orders,
-        begun: VecDeque::new(),
+    let setup = Setup {
+        layout: &layout,
+        proxy: proxy.as_ref(),
+        seed,
+        rules,
     };
-    let mut cluster = Cluster::start(&layout, proxy.as_ref()).map_err(not_started)?;
-    let addresses = wait_until_ready(&mut cluster, &mut signals)?;
-    if let Some(seed) = &seed {
-        seed.load(&addresses)?;
-    }
-    if let Some(proxy) = &proxy {
-        rules
-            .into_iter()
-            .try_for_each(|rule| proxy.add(rule))
-            .map_err(Fault::usage)?;
-    }
+    // The proxy waits for its requests when it is dropped, so their queue must be dropped first.
+    let mut orders = orders;
+    let for_kafka = proxy.as_ref().filter(|_| has_faults);
+    let mut cluster = Cluster::start(&layout, for_kafka, skipped).map_err(not_started)?;
+    let addresses = setup.apply(&mut cluster, &mut signals)?;
     if prints_json {
         addresses.print();
     } else if args.command.is_empty() {
-        print_banner(&layout, &addresses, began.elapsed().as_millis());
+        banner::print_of_supervised(&layout, &addresses, began.elapsed().as_millis());
     }
     if args.demo {
         let bootstrap = addresses.brokers.iter().map(|it| it.address.clone());
@@ -106,35 +103,83 @@ fn run_to_end(args: &DevArgs, brokers: u16, prints_json: bool) -> Outcome<i32> {
             }
         }
     }
-    loop {
-        match (signals.wait_for(POLL_INTERVAL), &mut command) {
-            (Some(signal), Some(command)) => command.forward(signal),
-            (Some(_), None) => return Ok(0),
-            (None, _) => {}
+    let code = setup.serve(&mut cluster, &mut signals, &mut orders, command);
+    proxy.iter().for_each(Proxy::clear);
+    code
+}
+
+impl Setup<'_> {
+    /// Waits for new brokers, gives them their contents, and returns their addresses.
+    fn apply(&self, cluster: &mut Cluster<'_>, signals: &mut Signals) -> Outcome<Addresses> {
+        let layout = self.layout;
+        let mut addresses = wait_until_ready(layout, cluster, signals)?;
+        if let Some(port) = layout.shared_registry {
+            addresses.registry = Some(format!("http://127.0.0.1:{port}"));
         }
-        if let Some(code) = command.as_mut().and_then(UserCommand::exit_code) {
-            return Ok(code);
+        addresses.reset = self
+            .proxy
+            .filter(|_| layout.can_reset())
+            .map(Proxy::reset_url);
+        users::store(&layout.args.users, &addresses)?;
+        if let Some(seed) = &self.seed {
+            seed.load(&addresses, layout.args.users.first())?;
         }
-        // An order comes first, so that a port that is closed in this round is free in the next.
-        orders.advance(&mut cluster);
-        cluster.supervise();
+        if let Some(proxy) = self.proxy {
+            let mut rules = self.rules.iter().cloned();
+            rules
+                .try_for_each(|rule| proxy.add(rule))
+                .map_err(Fault::usage)?;
+        }
+        Ok(addresses)
+    }
+
+    /// Supervises the brokers until the command ends or, without one, until a signal arrives.
+    fn serve(
+        &self,
+        cluster: &mut Cluster<'_>,
+        signals: &mut Signals,
+        orders: &mut Orders,
+        mut command: Option<UserCommand>,
+    ) -> Outcome<i32> {
+        loop {
+            match (signals.wait_for(POLL_INTERVAL), &mut command) {
+                (Some(signal), Some(command)) => command.forward(signal),
+                (Some(_), None) => return Ok(0),
+                (None, _) => {}
+            }
+            if let Some(code) = command.as_mut().and_then(UserCommand::exit_code) {
+                return Ok(code);
+            }
+            // An order comes first, so that a port that is closed in this round is free in the next.
+            orders.advance(cluster, |cluster| {
+                self.proxy.into_iter().for_each(Proxy::clear);
+                cluster.replace_all().map_err(not_started)?;
+                self.apply(cluster, signals).map(drop)
+            })?;
+            cluster.supervise();
+        }
     }
 }
 
-fn check_faults(args: &DevArgs, rules: &[Rule], brokers: u16) -> Outcome {
+fn check(args: &DevArgs, rules: &[Rule], brokers: u16, has_faults: bool) -> Outcome {
     for (number, rule) in (1..).zip(rules) {
         let refused = |why| Fault::usage(format!("fault rule {number} is invalid")).why(why);
         rule.check(brokers).map_err(refused)?;
     }
+    let flag = match (has_faults, args.users.is_empty()) {
+        (true, _) => "--faults",
+        (false, false) => "--user",
+        (false, true) => return Ok(()),
+    };
     let mut keys = args.overrides.iter().filter_map(|it| it.split('=').next());
-    keys.find(|key| PROXY_KEYS.contains(&key.trim()))
-        .map_or(Ok(()), |key| {
-            Err(
-                Fault::usage(format!("{key} cannot be set together with --faults"))
-                    .why("a proxy on loopback injects the faults, without TLS or SASL")
-                    .hint("choose the ports with --port and --http-port"),
-            )
-        })
+    let is_taken = |key: &str| LISTENER_KEYS.contains(&key) || has_faults && key == HTTP_KEY;
+    keys.find(|key| is_taken(key.trim())).map_or(Ok(()), |key| {
+        Err(
+            Fault::usage(format!("{key} cannot be set together with {flag}"))
+                .why("that flag needs its own listeners on loopback, without TLS")
+                .hint("choose the ports with --port and --http-port, and add logins with --user"),
+        )
+    })
 }
 
 fn not_started(error: io::Error) -> Fault {
@@ -147,58 +192,37 @@ fn not_started(error: io::Error) -> Fault {
     fault.why(error.to_string())
 }
 
-fn start_proxy(layout: &Layout<'_>, orders: Sender<Order>) -> io::Result<(Proxy, Vec<Listener>)> {
-    // Each client connection takes two descriptors.
-    let _ = ottla_os::raise_open_files_limit();
-    let supervisor = move |broker, action| {
-        let (reply, result) = mpsc::channel();
-        let _ = orders.send(Order {
-            broker,
-            action,
-            received: Instant::now(),
-            reply,
-        });
-        result
-            .recv()
-            .map_err(|_| "`ottla dev` is stopping".to_owned())?
-    };
-    let direct = layout.ports.iter().map(|it| layout.address(it.internal));
-    let proxy = Proxy::start(direct.collect(), Box::new(supervisor))?;
-    let http = layout.ports.iter().map(|it| proxy.serve_http(it.http));
+fn start_proxy(layout: &Layout<'_>, supervisor: Supervisor) -> io::Result<(Proxy, Vec<Listener>)> {
+    let proxied = layout.ports.iter().filter(|_| layout.has_faults);
+    if layout.has_faults {
+        // Each client connection takes two descriptors.
+        let _ = ottla_os::raise_open_files_limit();
+    }
+    let proxy = Proxy::start(Controls {
+        direct: proxied
+            .clone()
+            .map(|it| layout.address(it.internal))
+            .collect(),
+        can_reset: layout.can_reset(),
+        report_unused: |rule| {
+            notice!("warning: the fault rule {rule} has not selected any request")
+        },
+        supervisor,
+    })?;
+    let registries = Vec::from_iter(proxied.clone().map(|it| it.registry));
+    let registry = layout
+        .shared_registry
+        .map(|port| proxy.serve_registry(port, registries));
+    let http = proxied.map(|it| proxy.serve_http(it.http)).chain(registry);
     let http = http.collect::<io::Result<_>>()?;
     Ok((proxy, http))
 }
 
-struct Orders {
-    new: Receiver<Order>,
-    begun: VecDeque<Order>,
-}
-
-impl Orders {
-    /// Works on the oldest order for each broker.
-    fn advance(&mut self, cluster: &mut Cluster<'_>) {
-        self.begun.extend(self.new.try_iter());
-        let mut busy = Vec::new();
-        self.begun.retain(|order| {
-            if busy.contains(&order.broker) {
-                return true;
-            }
-            busy.push(order.broker);
-            let result = match cluster.advance(order.broker, order.action) {
-                Ok(false) if order.received.elapsed() < READY_MAX => return true,
-                Ok(false) => Err(format!(
-                    "broker {} has not finished within a minute",
-                    order.broker
-                )),
-                result => result.map(drop),
-            };
-            let _ = order.reply.send(result);
-            false
-        });
-    }
-}
-
-fn wait_until_ready(cluster: &mut Cluster<'_>, signals: &mut Signals) -> Outcome<Addresses> {
+fn wait_until_ready(
+    layout: &Layout<'_>,
+    cluster: &mut Cluster<'_>,
+    signals: &mut Signals,
+) -> Outcome<Addresses> {
     let failed = |what: &str| Fault::new("E1410", Exit::Failed, what);
     let give_up_at = Instant::now() + READY_MAX;
     while Instant::now() < give_up_at {
@@ -208,7 +232,7 @@ fn wait_until_ready(cluster: &mut Cluster<'_>, signals: &mut Signals) -> Outcome
         let addresses = cluster.addresses().map_err(|id| {
             failed(&format!("broker {id} did not start")).hint("see the broker's own output above")
         })?;
-        if let Some(addresses) = addresses.filter(know_each_other) {
+        if let Some(addresses) = addresses.filter(|it| know_each_other(&layout.direct(it))) {
             return Ok(addresses);
         }
     }
@@ -218,7 +242,7 @@ fn wait_until_ready(cluster: &mut Cluster<'_>, signals: &mut Signals) -> Outcome
 
 /// Whether every broker lists all brokers, so that a client's first request finds the whole
 /// cluster. A broker that cannot be asked, because it needs a login, does not delay the start.
-fn know_each_other(Addresses { brokers, .. }: &Addresses) -> bool {
+fn know_each_other(brokers: &[String]) -> bool {
     let known_to = |address: &String| {
         let options = ClientOptions {
             bootstrap: vec![address.clone()],
@@ -230,46 +254,6 @@ fn know_each_other(Addresses { brokers, .. }: &Addresses) -> bool {
         let mut client = ottla_client::cluster::Cluster::connect(options).ok()?;
         Some(client.metadata(Some(&[]), false).ok()?.brokers.len())
     };
-    let mut counts = brokers.iter().map_while(|it| known_to(&it.address));
+    let mut counts = brokers.iter().map_while(known_to);
     brokers.len() == 1 || counts.all(|count| count >= brokers.len())
-}
-
-/// Prints the banner: the brokers' addresses and commands to try.
-fn print_banner(layout: &Layout<'_>, addresses: &Addresses, ready_ms: u128) {
-    let kept = match (layout.args.memory, layout.has_faults) {
-        (true, false) => "data in memory (gone at the end)".to_owned(),
-        (true, true) => "data in a temporary folder (gone at the end)".to_owned(),
-        (false, _) => format!("data in {} (kept)", layout::data(layout.args, 1)),
-    };
-    let version = env!("CARGO_PKG_VERSION");
-    let brokers = &addresses.brokers;
-    let count = counted(brokers.len() as u64, "broker");
-    notice!("  ottla {version}  {count}, {kept}, {ready_ms} ms to ready");
-    for it in brokers {
-        let http = it.http.as_deref().unwrap_or_default();
-        notice!(
-            "  Broker {}  {}  {http}  process {}",
-            it.id,
-            it.address,
-            it.pid
-        );
-    }
-    log_notice("  Console  at each of these HTTP addresses, in a browser");
-    name_registry(&Vec::from_iter(
-        brokers.iter().filter_map(|it| it.registry.clone()),
-    ));
-    if let Some(http) = addresses.http.as_ref().filter(|_| layout.has_faults) {
-        notice!(
-            "  Faults   {} faults --http {http} add api=Produce close",
-            program()
-        );
-    }
-    name_build();
-    let client = format!("{} -b {}", program(), addresses.bootstrap);
-    notice!("  Try:     echo hello | {client} produce greetings");
-    if let [_, .., last] = &brokers[..] {
-        notice!("           kill -9 {}", last.pid);
-    }
-    notice!("           {client} topic describe greetings");
-    log_notice("  Ctrl-C stops them cleanly");
 }

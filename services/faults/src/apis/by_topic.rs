@@ -5,112 +5,34 @@ use uuid::Uuid;
 
 use super::{Failed, Failure, Fallible, Topic};
 
-/// Takes the lists of topics of the request and of the response, the fields that identify a topic,
-/// and the result of a topic that fails.
+/// Takes the list of topics of the response, and the result of a topic that fails.
 macro_rules! by_topic {
-    (@topic $it:ident $name:ident) => { Topic::named(&$it.$name) };
-    (@topic $it:ident $name:ident $id:ident) => { Topic::new(&$it.$name, $it.$id) };
-    ($request:ident, $topics:ident => $results:ident, [$($field:ident),+],
-     |$topic:ident, $code:ident| $result:block) => {
+    ($request:ident, $results:ident, |$topic:ident, $code:ident| $result:block) => {
         impl Fallible for api::$request {
             fn topics(&self) -> Vec<Topic> {
-                self.$topics.iter().map(|it| by_topic!(@topic it $($field)+)).collect()
+                let names = self.topics.iter().map(|it| &it.name);
+                names.map(Topic::named).collect()
             }
 
             fn fail(&mut self, failure: &Failure<'_>) -> Option<Failed<Self::Response>> {
                 let $code = failure.code;
-                let failed = (self.$topics)
-                    .extract_if(.., |it| (failure.selects)(&by_topic!(@topic it $($field)+)));
-                let results = failed.map(|$topic| $result).collect();
-                with_results(results, self.$topics.is_empty(), |it| &mut it.$results)
+                let selects = |name: &api::TopicName| (failure.selects)(&Topic::named(name));
+                let failed = self.topics.extract_if(.., |it| selects(&it.name));
+                let results = Vec::from_iter(failed.map(|$topic| $result));
+                Failed::with(
+                    results,
+                    self.topics.is_empty(),
+                    |response: &mut Self::Response, new| {
+                        response.$results.retain(|it| it.name != new.name);
+                        response.$results.push(new);
+                    },
+                )
             }
         }
     };
 }
 
-fn with_results<R: Default + 'static, T: Send + 'static>(
-    results: Vec<T>,
-    is_whole: bool,
-    list: fn(&mut R) -> &mut Vec<T>,
-) -> Option<Failed<R>> {
-    if results.is_empty() {
-        return None;
-    }
-    if !is_whole {
-        return Some(Failed::Part(Box::new(move |it| list(it).extend(results))));
-    }
-    let mut response = R::default();
-    *list(&mut response) = results;
-    Some(Failed::Whole(response))
-}
-
-by_topic!(ProduceRequest, topic_data => responses, [name, topic_id], |topic, code| {
-    use api::produce_response::*;
-    let partitions = topic.partition_data.iter().map(|it| {
-        PartitionProduceResponse::default()
-            .with_index(it.index)
-            .with_base_offset(-1)
-            .with_error_code(code)
-    });
-    TopicProduceResponse::default()
-        .with_name(topic.name)
-        .with_topic_id(topic.topic_id)
-        .with_partition_responses(partitions.collect())
-});
-
-by_topic!(FetchRequest, topics => responses, [topic, topic_id], |topic, code| {
-    use api::fetch_response::*;
-    let partitions = topic.partitions.iter().map(|it| {
-        PartitionData::default()
-            .with_partition_index(it.partition)
-            .with_high_watermark(-1)
-            .with_error_code(code)
-    });
-    FetchableTopicResponse::default()
-        .with_topic(topic.topic)
-        .with_topic_id(topic.topic_id)
-        .with_partitions(partitions.collect())
-});
-
-by_topic!(ListOffsetsRequest, topics => topics, [name], |topic, code| {
-    use api::list_offsets_response::*;
-    let partitions = topic.partitions.iter().map(|it| {
-        ListOffsetsPartitionResponse::default()
-            .with_partition_index(it.partition_index)
-            .with_error_code(code)
-    });
-    ListOffsetsTopicResponse::default()
-        .with_name(topic.name)
-        .with_partitions(partitions.collect())
-});
-
-by_topic!(OffsetCommitRequest, topics => topics, [name, topic_id], |topic, code| {
-    use api::offset_commit_response::*;
-    let partitions = topic.partitions.iter().map(|it| {
-        OffsetCommitResponsePartition::default()
-            .with_partition_index(it.partition_index)
-            .with_error_code(code)
-    });
-    OffsetCommitResponseTopic::default()
-        .with_name(topic.name)
-        .with_topic_id(topic.topic_id)
-        .with_partitions(partitions.collect())
-});
-
-by_topic!(TxnOffsetCommitRequest, topics => topics, [name, topic_id], |topic, code| {
-    use api::txn_offset_commit_response::*;
-    let partitions = topic.partitions.iter().map(|it| {
-        TxnOffsetCommitResponsePartition::default()
-            .with_partition_index(it.partition_index)
-            .with_error_code(code)
-    });
-    TxnOffsetCommitResponseTopic::default()
-        .with_name(topic.name)
-        .with_topic_id(topic.topic_id)
-        .with_partitions(partitions.collect())
-});
-
-by_topic!(CreateTopicsRequest, topics => topics, [name], |topic, code| {
+by_topic!(CreateTopicsRequest, topics, |topic, code| {
     use api::create_topics_response::*;
     CreatableTopicResult::default()
         .with_name(topic.name)
@@ -118,15 +40,25 @@ by_topic!(CreateTopicsRequest, topics => topics, [name], |topic, code| {
         .with_error_message(None)
 });
 
-by_topic!(CreatePartitionsRequest, topics => results, [name], |topic, code| {
+by_topic!(CreatePartitionsRequest, results, |topic, code| {
     use api::create_partitions_response::*;
-    CreatePartitionsTopicResult::default().with_name(topic.name).with_error_code(code)
+    CreatePartitionsTopicResult::default()
+        .with_name(topic.name)
+        .with_error_code(code)
 });
 
 fn maybe_named(name: Option<&api::TopicName>, id: Uuid) -> Topic {
-    Topic {
-        name: name.cloned().unwrap_or_default(),
-        id,
+    Topic::new(&name.cloned().unwrap_or_default(), id)
+}
+
+/// Whether a topic of a response is the one that a request has given by name or by id.
+fn is_same(
+    answered: (&Option<api::TopicName>, Uuid),
+    asked: (&Option<api::TopicName>, Uuid),
+) -> bool {
+    match asked {
+        (name, id) if id.is_nil() => answered.0 == name,
+        (_, id) => answered.1 == id,
     }
 }
 
@@ -152,9 +84,16 @@ impl Fallible for api::DeleteTopicsRequest {
         self.topics
             .retain(|it| !selects(&maybe_named(it.name.as_ref(), it.topic_id)));
         self.topic_names.retain(|it| !selects(&Topic::named(it)));
-        with_results(results.collect(), self.topics().is_empty(), |it| {
-            &mut it.responses
-        })
+        let is_whole = self.topics().is_empty();
+        Failed::with(
+            results.collect(),
+            is_whole,
+            |response: &mut Self::Response, new| {
+                let results = &mut response.responses;
+                results.retain(|it| !is_same((&it.name, it.topic_id), (&new.name, new.topic_id)));
+                results.push(new);
+            },
+        )
     }
 }
 
@@ -177,6 +116,14 @@ impl Fallible for api::MetadataRequest {
                 .with_topic_id(topic.topic_id)
                 .with_error_code(failure.code)
         });
-        with_results(results.collect(), false, |it| &mut it.topics)
+        Failed::with(
+            results.collect(),
+            false,
+            |response: &mut Self::Response, new| {
+                let results = &mut response.topics;
+                results.retain(|it| !is_same((&it.name, it.topic_id), (&new.name, new.topic_id)));
+                results.push(new);
+            },
+        )
     }
 }

@@ -67,16 +67,15 @@ impl Fallible for api::FindCoordinatorRequest {
 }
 
 impl Fallible for api::OffsetFetchRequest {
+    const HAS_PARTITIONS: bool = true;
+
     fn topics(&self) -> Vec<Topic> {
-        let older = self
-            .topics
-            .iter()
-            .flatten()
-            .map(|it| Topic::named(&it.name));
+        let older = self.topics.iter().flatten();
+        let older = older.flat_map(|it| Topic::named(&it.name).each_of(&it.partition_indexes));
         let newer = self.groups.iter().flat_map(|it| it.topics.iter().flatten());
-        older
-            .chain(newer.map(|it| Topic::new(&it.name, it.topic_id)))
-            .collect()
+        let newer =
+            newer.flat_map(|it| Topic::new(&it.name, it.topic_id).each_of(&it.partition_indexes));
+        older.chain(newer).collect()
     }
 
     fn fail(&mut self, failure: &Failure<'_>) -> Option<Failed<Self::Response>> {
@@ -111,9 +110,12 @@ impl Fallible for api::OffsetFetchRequest {
 }
 
 impl Fallible for api::AddPartitionsToTxnRequest {
+    const HAS_PARTITIONS: bool = true;
+
     fn topics(&self) -> Vec<Topic> {
         let topics = self.v3_and_below_topics.iter();
-        topics.map(|it| Topic::named(&it.name)).collect()
+        let each = topics.flat_map(|it| Topic::named(&it.name).each_of(&it.partitions));
+        each.collect()
     }
 
     fn fail(&mut self, failure: &Failure<'_>) -> Option<Failed<Self::Response>> {
