@@ -60,6 +60,8 @@ INVALID: list[tuple[Tree, str]] = [
     ({"podLabels": {"app.kubernetes.io/name": "kafka"}}, "podLabels"),
     ({"extraVolumes": [{"name": "data"}]}, "extraVolumes"),
     ({"removedVoters": [2]}, "removedVoters has 2"),
+    ({"updateStrategy": "Recreate"}, "updateStrategy"),
+    ({"upgradeCheck": False}, "upgradeCheck"),
     ({"terminationGracePeriodSeconds": 1}, "terminationGracePeriodSeconds"),
 ]
 
@@ -73,7 +75,7 @@ class Rendering(unittest.TestCase):
                 pod, service = pod_of(objects), objects.pop("Service")["spec"]
                 labels = pod["metadata"]["labels"]
                 self.assertEqual(service["selector"], labels)
-                for kind in objects.keys() - {"ConfigMap"}:
+                for kind in objects.keys() - {"ConfigMap", "Job"}:
                     self.assertEqual(objects[kind]["spec"]["selector"]["matchLabels"], labels)
                 ports = pod["spec"]["containers"][0]["ports"]
                 self.assertEqual(
@@ -96,7 +98,7 @@ class Rendering(unittest.TestCase):
         objects = render({})
         keys, pod = keys_of(objects), pod_of(objects)
         self.assertEqual(
-            sorted(objects), ["ConfigMap", "PodDisruptionBudget", "Service", "StatefulSet"]
+            sorted(objects), ["ConfigMap", "Job", "PodDisruptionBudget", "Service", "StatefulSet"]
         )
         voters = ",".join(f"{n}@{RELEASE}-{n}.{HOST}:9093" for n in range(3))
         self.assertEqual(keys["controller.quorum.voters"], voters)
@@ -110,6 +112,7 @@ class Rendering(unittest.TestCase):
         for values in [{}, SINGLE]:
             before, after = render(values), render(values | {"replicas": 9})
             before["StatefulSet"]["spec"]["replicas"] = 9
+            del before["Job"], after["Job"]
             self.assertEqual(before, after)
 
     def test_a_changed_key_restarts_the_pods(self) -> None:
@@ -118,10 +121,47 @@ class Rendering(unittest.TestCase):
     def test_tls_covers_all_three_listeners_and_nodes_need_a_certificate(self) -> None:
         keys = keys_of(render(TLS | {"config": {"config.providers": "env"}}))
         protocols = keys["listener.security.protocol.map"]
-        self.assertEqual(protocols, "CLIENTS:SSL,CONTROLLER:SSL,BROKERS:SSL")
+        self.assertEqual(protocols, "CLIENTS:SSL,CONTROLLER:SSL,BROKERS:SSL,LOGINS:SASL_SSL")
         for listener in ["brokers", "controller"]:
             self.assertEqual(keys[f"listener.name.{listener}.ssl.client.auth"], "required")
         self.assertEqual(keys["config.providers"], "env,tls")
+
+    def test_http_gets_logins_only_if_it_has_none_and_they_bypass_no_certificate(self) -> None:
+        sasl = {"listener.security.protocol.map": "CLIENTS:SASL_SSL,CONTROLLER:SSL,BROKERS:SSL"}
+        required: Tree = {"tls": TLS["tls"] | {"clientAuth": "required"}}
+        named = {"listener.name.logins.sasl.enabled.mechanisms": "SCRAM-SHA-512"}
+        cases: list[tuple[Tree, bool]] = [
+            ({}, False),
+            (TLS, True),
+            (TLS | {"config": sasl}, False),
+            (TLS | {"env": [{"name": "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP"}]}, False),
+            (required, False),
+            (required | {"config": sasl | named}, True),
+        ]
+        for values, is_added in cases:
+            with self.subTest(values):
+                keys = keys_of(render(values))
+                self.assertEqual("LOGINS://127.0.0.1:" in keys["listeners"], is_added)
+                self.assertNotIn("ottla.http.anonymous", keys)
+
+    def test_the_check_of_upgrades_is_no_broker_and_knows_when_pods_change(self) -> None:
+        def checksum(values: Tree) -> str:
+            objects = render(values)
+            installed: str = objects["ConfigMap"]["data"]["pods-checksum"]
+            self.assertIn(f"checksum={installed}\\n", str(objects["Job"]))
+            return installed
+
+        changes: list[Tree] = [{}, TLS, {"image": {"tag": "2"}}, {"updateStrategy": "OnDelete"}]
+        self.assertEqual(len({checksum(values) for values in changes}), len(changes))
+        objects = render({})
+        labels = objects["Job"]["spec"]["template"]["metadata"]["labels"]
+        self.assertFalse(labels.items() & objects["Service"]["spec"]["selector"].items())
+        self.assertNotIn("Job", render({"upgradeCheck": {"enabled": False}}))
+
+    def test_a_pod_without_the_rack_label_says_so(self) -> None:
+        command = container_of(render({"rack": {"enabled": True}}))["command"]
+        with self.assertRaisesRegex(Failed, f"no label {ZONE}"):
+            run("env", "POD_NAME=a-0", "KAFKA_BROKER_RACK=", *command)
 
     def test_values_reach_their_objects(self) -> None:
         objects = render(EVERYTHING)

@@ -1,5 +1,6 @@
 # The number of pods. A pod's ordinal is its node.id. Before you lower this, run
-# `ottla cluster decommission ID --yes --wait` for each pod that goes, the highest first.
+# `ottla cluster decommission ID --yes --wait` for each pod that goes, the highest first. The
+# upgrade is refused otherwise.
 replicas: 3
 
 # The first pods are brokers and voters of the metadata quorum: 1, 3, 5 or 7 of them. The other pods
@@ -7,8 +8,22 @@ replicas: 3
 controllers: 3
 
 # An upgrade that lowers `controllers` is refused unless this lists the nodes that lose their vote.
-# Run `ottla cluster voter remove ID` for each of them first; the chart cannot check that you did.
+# Run `ottla cluster voter remove ID` for each of them first.
 removedVoters: []
+
+# A Job that runs before each upgrade and rollback. It refuses one that would stop or remove a pod
+# that the cluster needs, or whose image does not start. `--reuse-values` keeps `enabled: false`.
+upgradeCheck:
+  enabled: true
+  # The time for pulling the image and for the check, which waits up to 40 s for the cluster.
+  timeoutSeconds: 120
+  resources:
+    requests: { cpu: 50m, memory: 64Mi }
+    limits: { cpu: 500m, memory: 256Mi }
+
+# With OnDelete, an upgrade stops no pod, and a pod gets the change when you delete it. Use it to
+# repair a pod that is down while the others keep serving, and then set RollingUpdate again.
+updateStrategy: RollingUpdate
 
 image:
   # Built from docker/Dockerfile and loaded into the nodes, or pushed to your own registry.
@@ -42,11 +57,12 @@ env: []
 
 tls:
   # An existing Secret with tls.key, tls.crt and ca.crt. It turns on TLS for clients, between
-  # brokers and between controllers. The certificate must be valid for server and client use, and
-  # name *.RELEASE.NAMESPACE.svc and the host that clients connect to first.
+  # brokers and between controllers, and HTTPS on port 8443. The certificate must be valid for
+  # server and client use, and name *.RELEASE.NAMESPACE.svc and the host that clients connect to
+  # first. Brokers reload the Secret when it changes.
   secretName: ""
   # An entry of that Secret with both the key and the certificates in PEM, to use instead of tls.key
-  # and tls.crt. Brokers reload it when it changes, whereas they read those two only at the start.
+  # and tls.crt.
   keyStore: ""
   # Whether clients need a certificate: none, requested or required. Nodes always need one.
   clientAuth: none

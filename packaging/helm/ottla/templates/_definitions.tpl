@@ -15,6 +15,16 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- $account.name | default (empty $account.create | ternary "default" .Release.Name) }}
 {{- end }}
 
+{{/* The StatefulSet's spec, as YAML. */}}
+{{- define "ottla.statefulSet" -}}
+{{ (include (print .Template.BasePath "/statefulset.yaml") . | fromYaml).spec | toYaml }}
+{{- end }}
+
+{{/* Kubernetes replaces no pod in an upgrade that keeps this checksum. */}}
+{{- define "ottla.podsChecksum" -}}
+{{ pick (include "ottla.statefulSet" . | fromYaml) "template" "updateStrategy" | toJson | sha256sum }}
+{{- end }}
+
 {{/* The rules that values.schema.json cannot express, or not with a useful message. */}}
 {{- define "ottla.validate" -}}
 {{- if not (regexMatch "^[a-z][a-z0-9-]{0,51}$" .Release.Name) }}
@@ -83,6 +93,7 @@ The configuration that all pods share. It does not depend on `replicas`, so scal
 {{- end }}
 {{- if $tls.secretName }}
   {{- $_ := set $keys "ssl.truststore.location" "/etc/ottla/tls/ca.crt" }}
+  {{- $_ = set $keys "ottla.http.listeners" "http://:8080,https://:8443" }}
   {{- $_ = set $keys "listener.name.clients.ssl.client.auth" $tls.clientAuth }}
   {{- $_ = set $keys "listener.name.brokers.ssl.client.auth" "required" }}
   {{- $_ = set $keys "listener.name.controller.ssl.client.auth" "required" }}
@@ -105,6 +116,9 @@ The configuration that all pods share. It does not depend on `replicas`, so scal
   {{- $_ := set $keys $map (print (get $keys $map) ",EXTERNAL:" $external.protocol) }}
   {{- $_ = set $keys "listeners" (print $keys.listeners ",EXTERNAL://:9095") }}
 {{- end }}
+{{- if $tls.secretName }}
+  {{- $_ := include "ottla.addHttpLogins" (dict "keys" $keys "env" .Values.env) }}
+{{- end }}
 {{- if and $tls.secretName (not $tls.keyStore) }}
   {{- $providers := list (get $keys "config.providers") "tls" | compact | join "," }}
   {{- $_ := set $keys "config.providers" $providers }}
@@ -116,5 +130,27 @@ The configuration that all pods share. It does not depend on `replicas`, so scal
 {{- /* JSON has the escapes of a properties file, and writes 604800000 without an exponent. */}}
 {{- range $key, $value := $keys }}
 {{ $key }}={{ toRawJson $value | trimPrefix "\"" | trimSuffix "\"" }}
+{{- end }}
+{{- end }}
+
+{{/*
+With TLS, HTTP requires a login, and it accepts the mechanisms of the SASL listeners. If there is
+none, this adds one on loopback to `keys`. HTTP asks for no certificate, so where clients need one,
+`config` must name the listener's mechanisms.
+*/}}
+{{- define "ottla.addHttpLogins" -}}
+{{- $map := get .keys "listener.security.protocol.map" }}
+{{- $mechanisms := "listener.name.logins.sasl.enabled.mechanisms" }}
+{{- $wanted := and (not (regexMatch "(?i)(CLIENTS|BROKERS|EXTERNAL) *: *SASL" $map))
+  (ne (get .keys "listener.name.clients.ssl.client.auth" | toString | lower) "required") }}
+{{- range .env }}
+  {{- if regexMatch "^KAFKA_LISTENER(S|_SECURITY_PROTOCOL_MAP|_NAME_CLIENTS_SSL_CLIENT_AUTH)$" .name }}
+    {{- $wanted = false }}
+  {{- end }}
+{{- end }}
+{{- if or $wanted (hasKey .keys $mechanisms) }}
+  {{- $_ := set .keys "listeners" (print .keys.listeners ",LOGINS://127.0.0.1:9096") }}
+  {{- $_ = set .keys "listener.security.protocol.map" (print $map ",LOGINS:SASL_SSL") }}
+  {{- $_ = set .keys $mechanisms (get .keys $mechanisms | default "SCRAM-SHA-256,SCRAM-SHA-512") }}
 {{- end }}
 {{- end }}

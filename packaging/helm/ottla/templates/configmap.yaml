@@ -7,3 +7,10 @@ metadata:
 data:
   server.properties: |
     {{- include "ottla.properties" . | trim | nindent 4 }}
+  # The check of the next upgrade or rollback compares this with its own.
+  pods-checksum: {{ include "ottla.podsChecksum" . | quote }}
+  ottla-admin: |
+    #!/bin/bash
+    address=$POD_NAME.{{ include "ottla.host" . }}:9094
+    {{- .Files.Get "files/client.sh" | trim | nindent 4 }}
+    as_broker "$@"

@@ -18,3 +18,6 @@ spec:
     - { name: controller, port: 9093 }
     - { name: brokers, port: 9094 }
     - { name: http, port: 8080 }
+    {{- if .Values.tls.secretName }}
+    - { name: https, port: 8443 }
+    {{- end }}

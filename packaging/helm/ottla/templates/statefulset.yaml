@@ -14,6 +14,14 @@ spec:
   replicas: {{ int .Values.replicas }}
   # Start the pods in parallel: the first one cannot become ready without the others.
   podManagementPolicy: Parallel
+  updateStrategy:
+    {{- if eq (toString .Values.updateStrategy) "OnDelete" }}
+    type: OnDelete
+    rollingUpdate: null
+    {{- else }}
+    type: RollingUpdate
+    rollingUpdate: { partition: 0 }
+    {{- end }}
   minReadySeconds: {{ int .Values.minReadySeconds }}
   selector:
     matchLabels: {{- include "ottla.labels" . | nindent 6 }}
@@ -139,6 +147,9 @@ spec:
             - { name: controller, containerPort: 9093 }
             - { name: brokers, containerPort: 9094 }
             - { name: http, containerPort: 8080 }
+            {{- if .Values.tls.secretName }}
+            - { name: https, containerPort: 8443 }
+            {{- end }}
             {{- if $external.enabled }}
             - { name: external, containerPort: 9095 }
             {{- end }}
@@ -164,6 +175,7 @@ spec:
                   - -c
                   - |
                     address=$POD_NAME.{{ $host }}:9094
+                    {{- .Files.Get "files/client.sh" | trim | nindent 20 }}
                     {{- .Files.Get "files/pre-stop.sh" | trim | nindent 20 }}
           {{- with .Values.resources }}
           resources: {{- toYaml . | nindent 12 }}
@@ -185,6 +197,8 @@ spec:
         - name: config
           configMap:
             name: {{ .Release.Name | quote }}
+            # 0555, because ottla-admin is a script.
+            defaultMode: 365
         {{- with .Values.tls.secretName }}
         - name: tls
           secret:
