@@ -2,7 +2,6 @@
 
 import json
 import os
-import socket
 import subprocess
 import tempfile
 from pathlib import Path
@@ -39,6 +38,8 @@ ADDITIONS: Tree = {
     "extraVolumeMounts": [{"name": "scratch", "mountPath": "/scratch"}],
     "terminationGracePeriodSeconds": 301,
     "removedVoters": [5, 6],
+    "upgradeCheck": {"timeoutSeconds": 90},
+    "updateStrategy": "RollingUpdate",
 }
 EVERYTHING: Tree = {
     "replicas": 7,
@@ -116,23 +117,3 @@ def container_of(objects: Tree) -> Any:
 def keys_of(objects: Tree) -> dict[str, str]:
     lines = objects["ConfigMap"]["data"]["server.properties"].splitlines()
     return dict(line.split("=", 1) for line in lines)
-
-
-def free_ports(count: int, start: int) -> range:
-    """Returns consecutive ports, below those that the kernel gives to outgoing connections."""
-    first = start
-    for port in range(start, 32768):
-        with socket.socket() as probe:
-            try:
-                probe.bind(("127.0.0.1", port))
-            except OSError:
-                first = port + 1
-        if port + 1 - first == count:
-            return range(first, port + 1)
-    raise AssertionError("too few ports are free")
-
-
-def create_certificate(key: Path, certificate: Path) -> None:
-    request = "req -x509 -newkey rsa:2048 -nodes -subj /CN=ottla"
-    options = f"{request} -addext subjectAltName=IP:127.0.0.1".split()
-    run("openssl", *options, "-keyout", key, "-out", certificate)

@@ -8,8 +8,10 @@ long_parts=(
     seeds-{broker,cluster,state,bank,queue,tier,copies,operations,undo,log}
     release release-clients storm conformance-{1,2,3,4}of4 conformance-page
     upgrade-{c884998,46b5426,2d29d3fe,b89b036f}
-    flink debezium migrations quix table-engines test-suites image
-    thread-sanitizer fuzz helm-api-server arm64 macos portable
+    flink debezium migrations quix table-engines test-suites
+    image-{build,run,compose,testcontainers}
+    chart-{objects,operation,upgrades,security}
+    thread-sanitizer fuzz arm64 macos portable
 )
 part_seconds_max=1800
 
@@ -37,8 +39,8 @@ install_long_tools() {
         debezium | migrations) scripts/setup curl java jq postgres python ;;
         quix | macos) scripts/setup python ;;
         test-suites | portable) install_tools clients && install_tools libraries ;;
-        image) scripts/setup buildah curl debootstrap ip jq kcat openssl python ;;
-        helm-api-server) install_tools helm ;;
+        image-*) scripts/setup dpkg ip java kill openssl python ;;
+        chart-*) scripts/setup curl dpkg ip openssl python ;;
         arm64) scripts/setup arm64 jq kcat python ;;
         *) install_tools "${1%-?of?}" ;;
     esac
@@ -66,6 +68,16 @@ simulate() {
 with_release() {
     check build scripts/build
     [ "$outcome" != ok ] || OTTLA_BIN="$CARGO_TARGET_DIR/release/ottla" "$@"
+}
+
+# with_release_for_image COMMAND...: a binary from another system than the image's may not run in
+# it. Without OTTLA_BIN, Docker compiles one, and keeps it in its build cache.
+with_release_for_image() {
+    if grep -qsx VERSION_CODENAME=bookworm /etc/os-release; then
+        with_release "$@"
+    else
+        OTTLA_BIN='' "$@"
+    fi
 }
 
 names_its_commit() {
@@ -107,10 +119,11 @@ run_long_part() {
             ;;
         test-suites) with_test_build with_release check "$part" scripts/recipes "$part" ;;
         table-engines) with_release check "$part" with python3 "$part" scripts/table-engines ;;
-        image) with_release check "$part" scripts/image-test ;;
+        image-build) check "$part" scripts/image-test build ;;
+        image-*) with_release_for_image check "$part" scripts/image-test "$kind" ;;
         thread-sanitizer) check "$part" scripts/tsan ;;
         fuzz) check "$part" scripts/fuzz ;;
-        helm-api-server) check "$part" scripts/helm-check --api-server ;;
+        chart-*) with_release check "$part" scripts/helm-check --kubelet "$kind" ;;
         arm64 | macos)
             check "$part" with micromamba "the build for $part" scripts/platforms "$part"
             ;;

@@ -13,7 +13,7 @@ move         the drill that moves from Apache Kafka and back
 system       kills, power cuts, hung disks, limits, data of earlier releases
 bench        the instruction guard, and the programs of the benchmarks
 conformance  a selection of the tests of Apache Kafka
-helm         the pods of the Helm chart
+helm         the broker keys of the Helm chart
 inventory    checks that each test belongs to exactly one part'
 
 # install_packages PART
