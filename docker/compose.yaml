@@ -4,6 +4,9 @@
 # Programs on this machine use localhost:9092,localhost:9192,localhost:9292, other containers of this
 # network ottla:29092. HTTP is on localhost:8080, 8180 and 8280, the dashboards on localhost:3000, the
 # alerts on localhost:9090/alerts. Stopping a broker is a clean shutdown, the volumes stay.
+#
+# The brokers advertise 127.0.0.1, where their ports are published. With `localhost`, librdkafka
+# also tries ::1, and each such attempt delays its reconnection by up to ten seconds.
 x-broker: &broker
   image: ottla
   # Always build from this clone: an image of this name in a registry is not ours.
@@ -24,6 +27,8 @@ x-cluster: &cluster
   KAFKA_OTTLA_DELETED_TOPICS_RETENTION_MS: "86400000"
   # The schema registry: http://ottla:8081 in this network, http://localhost:8081 outside.
   KAFKA_OTTLA_SCHEMA_REGISTRY_LISTENERS: "http://:8081"
+  # For `docker compose exec ottla ottla ...`. Port 9092 advertises addresses of the host.
+  OTTLA_BOOTSTRAP: "localhost:29092"
 
 services:
   ottla:
@@ -36,7 +41,7 @@ services:
     environment:
       <<: *cluster
       KAFKA_NODE_ID: "1"
-      KAFKA_ADVERTISED_LISTENERS: "OUTSIDE://localhost:9092,INSIDE://ottla:29092"
+      KAFKA_ADVERTISED_LISTENERS: "OUTSIDE://127.0.0.1:9092,INSIDE://ottla:29092"
     volumes: ["data:/var/lib/ottla"]
   ottla-2:
     <<: *broker
@@ -45,7 +50,7 @@ services:
     environment:
       <<: *cluster
       KAFKA_NODE_ID: "2"
-      KAFKA_ADVERTISED_LISTENERS: "OUTSIDE://localhost:9192,INSIDE://ottla-2:29092"
+      KAFKA_ADVERTISED_LISTENERS: "OUTSIDE://127.0.0.1:9192,INSIDE://ottla-2:29092"
     volumes: ["data-2:/var/lib/ottla"]
   ottla-3:
     <<: *broker
@@ -54,7 +59,7 @@ services:
     environment:
       <<: *cluster
       KAFKA_NODE_ID: "3"
-      KAFKA_ADVERTISED_LISTENERS: "OUTSIDE://localhost:9292,INSIDE://ottla-3:29092"
+      KAFKA_ADVERTISED_LISTENERS: "OUTSIDE://127.0.0.1:9292,INSIDE://ottla-3:29092"
     volumes: ["data-3:/var/lib/ottla"]
   prometheus:
     image: prom/prometheus:v3.5.0

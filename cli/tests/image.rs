@@ -2,7 +2,7 @@
 //! agree, and the entry script must start a broker the way Kafka's image does.
 //!
 //! These tests run the scripts in `docker/` unchanged, outside a container. `scripts/image-test`
-//! builds the last stage and runs it.
+//! builds the image and runs it on Docker.
 
 mod other_images;
 
@@ -251,7 +251,12 @@ fn the_compose_file_sets_keys_that_exist_and_publishes_ports_that_are_open() {
     let targets: [String; 3] = typed(&scraped["static_configs"][0]["targets"]);
     for target in targets {
         let service = &services[target.strip_suffix(":8080").unwrap()];
-        let environment: BTreeMap<String, String> = typed(&service["environment"]);
+        let mut environment: BTreeMap<String, String> = typed(&service["environment"]);
+        // Commands in a container must use the listener whose addresses reach the other containers.
+        let bootstrap = environment.remove("OTTLA_BOOTSTRAP").unwrap();
+        let listener = &environment["KAFKA_INTER_BROKER_LISTENER_NAME"];
+        let inside = bootstrap.replace("localhost", &format!("{listener}://"));
+        assert!(environment["KAFKA_LISTENERS"].contains(&inside), "{inside}");
         check_service(
             &environment.into_iter().collect(),
             &typed::<Vec<String>>(&service["ports"]),
