@@ -20,13 +20,13 @@ def restarts(release: Release) -> None:
     expect("a client uses the node ports", round_trip(client("192.0.2.1:30092")))
     load = Load(release.clients)
     for name, commands in {
-        "a pod is deleted": [f"delete pod {RELEASE}-0"],
+        "a pod is deleted": [f"delete pod {RELEASE}-0 --wait=false"],
         "a volume is lost": [
             f"delete pvc data-{RELEASE}-1 --wait=false",
-            f"delete pod {RELEASE}-1",
+            f"delete pod {RELEASE}-1 --wait=false",
         ],
         "the pods restart in turn": [f"rollout restart statefulset {RELEASE}"],
-        "all pods are deleted": ["delete pods --all"],
+        "all pods are deleted": ["delete pods --all --wait=false"],
     }.items():
         for command in commands:
             release.kubectl(command)
@@ -56,7 +56,7 @@ def check_pre_stop(release: Release, name: str) -> None:
     volume = release.get(f"pvc data-{name}-0")["spec"]["volumeName"]
     folder = Path(release.get(f"pv {volume}")["spec"]["local"]["path"])
     away = folder.rename(f"{folder}.away")
-    release.kubectl(f"delete pod {name}-0")
+    release.delete_pod(0)
     needed = release.containers()[1]
     release.kubectl(f"delete pod {name}-1 --wait=false")
     time.sleep(10)

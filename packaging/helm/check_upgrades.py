@@ -19,7 +19,7 @@ def mistakes(release: Release) -> None:
     release.wait_for("the crash", lambda: "CrashLoop" in release.kubectl("get pods"))
     # No pod of a new cluster becomes ready alone, so all must get the change at once.
     release.must(release.helm(f"upgrade {RELEASE} {CHART}", SMALL | QUICK))
-    release.kubectl("delete pods --all")
+    release.kubectl("delete pods --all --wait=false")
     release.settle()
     load = Load(release.clients)
     release.expect_refusal(
@@ -52,7 +52,7 @@ def pod_down(release: Release) -> None:
     load.check("a release of the last chart is upgraded in place")
 
     release.kubectl("delete secret level")
-    release.kubectl(f"delete pod {RELEASE}-0")
+    release.delete_pod(0)
     healthy = release.containers()
     repair: Tree = {"env": []}
     release.expect_refusal(
@@ -69,7 +69,7 @@ def pod_down(release: Release) -> None:
     )
     # This is what --atomic does after a refusal.
     release.must(release.try_rollback(on_delete))
-    release.kubectl(f"delete pod {RELEASE}-0")
+    release.delete_pod(0)
     release.wait_for("the repair", lambda: release.ready() == {0, 1, 2})
     now = release.containers()
     expect("pod 0 is repaired, and no other has stopped", all(now[n] == healthy[n] for n in (1, 2)))

@@ -139,6 +139,13 @@ class Release:
         if not until(holds, seconds):
             raise RuntimeError(f"timed out waiting for {what}:\n{self.kubectl('get pods')}")
 
+    def delete_pod(self, number: int) -> None:
+        """Waits by itself, because kubectl can miss the end of a pod whose name is used again."""
+        old = self.pods()[number]["metadata"]
+        self.kubectl(f"delete pod {old['name']} --wait=false")
+        uids = "get pods -o jsonpath={..metadata.uid}"
+        self.wait_for("the pod's end", lambda: old["uid"] not in self.kubectl(uids))
+
     def settle(self) -> None:
         """Waits until all pods are up to date and ready, and their names resolve to them."""
         self.wait_for("the pods", self.is_settled, 480)
