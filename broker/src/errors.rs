@@ -178,7 +178,8 @@ error_codes! {
 
     AlterError {
         UnknownKey | RemovedKey | OwnKey | InvalidValue | UnsupportedValue | NotAList
-            | CompactionLag | Group | NullInNewTopic | CordonedByController => INVALID_CONFIG,
+            | CompactionLag | Group | NullInNewTopic | CordonedByController
+            | PerBroker => INVALID_CONFIG,
         ReadOnly | NotADefault | NullValue | DuplicateKey | Cordon => INVALID_REQUEST,
     }
 

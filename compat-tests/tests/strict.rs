@@ -121,10 +121,23 @@ fn ask(address: &str, sasl_address: &str) -> Result<Answers> {
         ("message.timestamp.difference.max.ms", "1000"),
         ("message.downconversion.enable", "true"),
         ("ottla.durability", "memory"),
+        ("confluent.value.schema.validation", "false"),
     ] {
         note(
             &format!("a topic with {key}"),
             create_with(raw, key, value)?,
+        );
+    }
+    for (key, value) in [
+        ("min.insync.replicas", "1"),
+        ("num.io.threads", "100"),
+        ("ssl.keystore.type", "JKS"),
+    ] {
+        let broker = header(44, 0, 1).i32(1).i8(4).string("1");
+        let change = broker.i32(1).string(key).i8(0).string(value).i8(1);
+        note(
+            &format!("{key}={value} for one broker"),
+            code(raw, &change, |_| Some(12))?,
         );
     }
     let request = header(37, 0, 1).i32(1).string(TOPIC).i32(2).i32(0);

@@ -134,6 +134,7 @@ fn rows() -> Vec<(Box<dyn ToErrorCode>, ErrorCode)> {
         AlterConfigsError::LimitExceeded(LimitExceeded::ConfigKeys { max: 1 }) => INVALID_CONFIG;
         AlterError::UnknownKey { key: key(), suggestion: Some("retention.ms") } => INVALID_CONFIG;
         AlterError::RemovedKey { key: key(), why: "it was dropped" } => INVALID_CONFIG;
+        AlterError::PerBroker => INVALID_CONFIG;
         AlterError::OwnKey { key: key() } => INVALID_CONFIG;
         AlterError::InvalidValue { key: key(), problem: ValueError::Empty } => INVALID_CONFIG;
         AlterError::NotAList { key: key(), operation: "APPEND" } => INVALID_CONFIG;

@@ -94,6 +94,8 @@ pub enum AlterError {
     NullInNewTopic { key: String },
     #[error("Apache Kafka does not have the key {key}, and ottla.strict.requests is set")]
     OwnKey { key: String },
+    #[error("Apache Kafka does not let min.insync.replicas be set for one broker")]
+    PerBroker,
     #[error("Error due to duplicate config keys")]
     DuplicateKey { key: String },
     #[error("min.compaction.lag.ms {min_ms} is above max.compaction.lag.ms {max_ms}")]
@@ -113,6 +115,14 @@ const UNSUPPORTED_VALUES: &[(&str, &str, &str)] = &[(
     "0",
     "the level must be from 1 to 9, or -1 for the default",
 )];
+
+const THREAD_COUNTS: &[&str] = &[
+    "background.threads",
+    "num.io.threads",
+    "num.network.threads",
+    "num.recovery.threads.per.data.dir",
+    "num.replica.fetchers",
+];
 
 fn hint(suggestion: Option<&'static str>) -> String {
     suggestion.map_or_else(String::new, |name| format!("; did you mean {name}?"))
@@ -260,11 +270,39 @@ fn resolve(
         })?,
     };
     check_value(key, name, &text)?;
+    if of_brokers && config.strict_requests {
+        check_as_kafka(target, key, name, now, &text, config)?;
+    }
     if of_brokers && config.ignores_login_setting(name, &text) {
         let key = name.to_owned();
         return Err(AlterError::ReadOnly { key });
     }
     Ok(Some(Some(text)))
+}
+
+/// Refuses the changes of a broker key that Kafka refuses, although Ottla could apply them.
+fn check_as_kafka(
+    target: Target,
+    key: &Key,
+    name: &str,
+    now: Option<&str>,
+    text: &str,
+    config: &Config,
+) -> Result<(), AlterError> {
+    let before = now.or(config.static_values.text(name)).or(key.default);
+    let counts = [before.unwrap_or_default(), text].map(str::parse::<i64>);
+    let is_large_step =
+        matches!(counts, [Ok(old), Ok(new)] if new < old / 2 || new > old.saturating_mul(2));
+    let (value, why) = match name {
+        "min.insync.replicas" if target == Target::Broker => return Err(AlterError::PerBroker),
+        _ if name.starts_with("ssl.") => ("a new value", "Kafka needs the prefix of a listener"),
+        _ if THREAD_COUNTS.contains(&name) && is_large_step => {
+            ("this count", "Kafka at most halves or doubles it at once")
+        }
+        _ => return Ok(()),
+    };
+    let key = name.to_owned();
+    Err(AlterError::UnsupportedValue { key, value, why })
 }
 
 fn refuse_placeholder(name: &str, text: &str) -> Result<(), AlterError> {

@@ -79,9 +79,9 @@ impl ConfigEntry {
 }
 
 impl Config {
-    /// Returns false for Ottla's own topic keys if clients may neither see nor set them.
+    /// Returns false for the topic keys that Kafka lacks, if clients may neither see nor set them.
     pub(crate) fn has_topic_key(&self, name: &str) -> bool {
-        !(self.strict_requests && name.starts_with("ottla."))
+        !self.strict_requests || !(name.starts_with("ottla.") || name.starts_with("confluent."))
     }
 }
 
