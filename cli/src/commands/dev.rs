@@ -17,7 +17,10 @@ mod supervised;
 mod users;
 
 use std::ffi::OsString;
+use std::io::Read as _;
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use clap::Args;
@@ -90,6 +93,9 @@ pub(crate) struct DevArgs {
     /// Skip the clean shutdown of --exit-on-eof, because the data is discarded
     #[arg(long, hide = true)]
     disposable: bool,
+    /// Let clients wait until a byte arrives on standard input
+    #[arg(long, hide = true, requires = "exit_on_eof")]
+    held: bool,
     /// Set a broker configuration key; may be repeated
     #[arg(long = "override", value_name = "KEY=VALUE")]
     overrides: Vec<String>,
@@ -213,12 +219,11 @@ impl DevArgs {
             Notice::Dangerous {
                 key: "log.dirs", ..
             } => !self.disposable,
-            // A variable that resembles no broker key belongs to the application under test.
+            // Such a variable belongs to the application under test.
             Notice::UnknownKey {
                 origin: Origin::Environment { .. },
-                suggestion: None,
                 ..
-            } => !self.member,
+            } => !self.disposable,
             _ => true,
         });
         Ok(loaded)
@@ -226,12 +231,14 @@ impl DevArgs {
 }
 
 pub(crate) fn run(args: &DevArgs, output: OutputFormat) -> Outcome {
+    let holds_clients = Arc::new(AtomicBool::new(args.held));
     if args.exit_on_eof {
-        signal_at_eof(if args.disposable {
+        let signal = if args.disposable {
             Signal::KILL
         } else {
             Signal::TERM
-        });
+        };
+        watch_input(Arc::clone(&holds_clients), signal);
     }
     let prints_json = matches!(output, OutputFormat::Json | OutputFormat::Ndjson);
     let brokers = args.brokers.unwrap_or_else(|| layout::brokers_of(args));
@@ -247,7 +254,9 @@ pub(crate) fn run(args: &DevArgs, output: OutputFormat) -> Outcome {
     } else {
         Storage::Disk
     };
-    let node = start(args.load(prints_json)?, storage, Output::Stderr, &FLAGS)?;
+    let mut loaded = args.load(prints_json)?;
+    loaded.config.holds_clients = holds_clients;
+    let node = start(loaded, storage, Output::Stderr, &FLAGS)?;
     let signals = signals()?;
     if prints_json {
         Addresses::of(&node).print()
@@ -265,10 +274,14 @@ pub(crate) fn run(args: &DevArgs, output: OutputFormat) -> Outcome {
     run_until_stopped(node, signals)
 }
 
-/// Signals this process when its standard input ends. A pipe ends however its writer dies.
-fn signal_at_eof(signal: Signal) {
+/// Lets clients in when standard input has a byte, and signals this process when it ends. A pipe
+/// ends however its writer dies.
+fn watch_input(holds_clients: Arc<AtomicBool>, signal: Signal) {
     std::thread::spawn(move || {
-        let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
+        if std::io::stdin().read_exact(&mut [0]).is_ok() {
+            holds_clients.store(false, Ordering::Relaxed);
+            let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
+        }
         let _ = kill_process(getpid(), signal);
     });
 }

@@ -15,6 +15,8 @@ mod offsets;
 mod storage;
 mod topics;
 
+pub(super) use storage::random_id;
+
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;

@@ -3,7 +3,10 @@
 import json
 import os
 import signal
+import socket
+import struct
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 from urllib.error import HTTPError
@@ -74,6 +77,7 @@ def test_a_reset_leaves_only_the_seed_and_running_clients_go_on(
         config = {"bootstrap.servers": cluster.bootstrap, "reconnect.backoff.max.ms": 200}
         producer = Producer({**config, "enable.idempotence": True})
         deliver(producer, "t")
+        cluster_id = producer.list_topics(timeout=PATIENCE).cluster_id
         ottla("-b", cluster.bootstrap, "produce", "other", "x")
         ottla("-b", cluster.bootstrap, "consume", "t", "--group=g", "-n", 1)
         assert registry(cluster).register_schema("other", avro("a")) == 2
@@ -86,11 +90,36 @@ def test_a_reset_leaves_only_the_seed_and_running_clients_go_on(
         else:
             cluster.reset()
         assert records(cluster, "t", "%s") == ["old"] * 30
-        assert list(AdminClient(config).list_topics(timeout=PATIENCE).topics).count("other") == 0
+        metadata = Producer(config).list_topics(timeout=PATIENCE)
+        assert "other" not in metadata.topics and metadata.cluster_id == cluster_id
         assert json.loads(ottla("-b", cluster.bootstrap, "group", "list", "-o", "json")) == []
         assert registry(cluster).get_subjects() == ["text"]
         deliver(producer, "t")
         assert records(cluster, "t", "%s").count("new") == 1
+
+
+@pytest.mark.parametrize("users", [{}, {"a": "b"}])
+def test_clients_wait_until_a_reset_has_stored_the_users_and_the_seed(
+    tmp_path: Path, users: dict[str, str]
+) -> None:
+    # The seed reads a pipe, so the test decides when it has been loaded.
+    pipe, seed = tmp_path / "t.txt", tmp_path / "seed.yaml"
+    pipe.write_text("first\n")
+    seed.write_text("records: [{topic: t, file: t.txt}]")
+    with Cluster(seed=seed, users=users) as cluster, ThreadPoolExecutor() as threads:
+        pipe.unlink()
+        os.mkfifo(pipe)
+        reset = threads.submit(cluster.reset)
+        with pipe.open("w") as writer:
+            client = socket.create_connection(tuple(cluster.bootstrap.split(":")), 0.5)
+            client.sendall(struct.pack(">ihhih", 10, 18, 0, 1, 0))
+            with pytest.raises(TimeoutError):
+                client.recv(4)
+            writer.write("second\n")
+        reset.result()
+        with client:
+            client.settimeout(PATIENCE)
+            assert client.recv(4)
 
 
 def test_kept_data_is_never_reset(tmp_path: Path) -> None:
@@ -156,15 +185,18 @@ def test_a_command_keeps_its_variables_and_the_broker_names_those_that_it_takes(
         "KAFKA_BOOTSTRAP_SERVERS": "kafka:9092",
         "KAFKA_PROCESS_ROLES": "controller",
         "KAFKA_NUM_PARTITIONS": "4",
+        "KAFKA_BROKER_ID": "1",
+        "KAFKA_SASL_PASSWORD": "x",
     }
     script = 'echo $KAFKA_COMPRESSION_TYPE; "$0" produce t x -p 3'
     options = {"env": {**os.environ, **variables}}
-    done = run("dev", "--memory", "--", "sh", "-c", script, OTTLA, **options)
+    done = run("dev", "--memory", "--brokers=2", "--", "sh", "-c", script, OTTLA, **options)
     assert (done.returncode, done.stdout.split()[0]) == (0, "none"), done.stderr
     assert "ignores the variable KAFKA_COMPRESSION_TYPE" in done.stderr
     assert "ignores the variable KAFKA_PROCESS_ROLES" in done.stderr
     assert "KAFKA_NUM_PARTITIONS sets the broker's num.partitions" in done.stderr
-    assert "KAFKA_BOOTSTRAP_SERVERS" not in done.stderr
+    assert "ignores the variable KAFKA_BROKER_ID" in done.stderr
+    assert "KAFKA_BOOTSTRAP_SERVERS" not in done.stderr and "PASSWORD" not in done.stderr
     alone = run("dev", "--memory", "--port=0", **options)
     assert alone.returncode == 2 and "KAFKA_COMPRESSION_TYPE" in alone.stderr
 

@@ -287,6 +287,9 @@ blank::with_blank! {
         /// Set by `ottla dev --memory`: the registry undeletes its topic when it is next used,
         /// because test suites clean up by deleting all topics.
         pub undeletes_schemas: bool,
+        /// Set by `ottla dev` until it has stored its users and its seed. Meanwhile only the
+        /// inter-broker listener accepts connections, and those of clients wait.
+        pub holds_clients: std::sync::Arc<std::sync::atomic::AtomicBool>,
         /// The defaults for the keys that a topic does not override, before dynamic broker configs
         /// are applied.
         pub topic_defaults: TopicConfig,

@@ -5,6 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::AsFd as _;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ottla_config::{Config, Listener, ListenerName};
@@ -26,6 +27,7 @@ const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_RETRIES: u32 = 6;
 const USER_TIMEOUT: Duration = Duration::from_secs(120);
+const HOLD_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The pause after an accept has failed for lack of file descriptors or memory.
 const EXHAUSTED_PAUSE: Duration = Duration::from_millis(100);
 
@@ -147,8 +149,15 @@ async fn serve_all(
 ) -> io::Result<()> {
     let mut sessions = JoinSet::new();
     let mut stop = shutdown.clone();
+    let ready = async {
+        super::handover::catch_up(&broker).await;
+        let is_for_clients = broker.config.replication.listener.as_ref() != Some(&name);
+        while is_for_clients && broker.config.holds_clients.load(Ordering::Relaxed) {
+            tokio::time::sleep(HOLD_POLL_INTERVAL).await;
+        }
+    };
     tokio::select! {
-        () = super::handover::catch_up(&broker) => {}
+        () = ready => {}
         _ = stop.wait_for(|stop| *stop) => return Ok(()),
     }
     loop {

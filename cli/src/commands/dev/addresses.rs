@@ -2,12 +2,15 @@
 //! is ready with the same line.
 
 use std::io::Write as _;
+use std::time::Duration;
 
+use ottla_client::cluster::{Access, ClientOptions, Cluster};
+use ottla_client::error::Outcome;
 use ottla_server::node::Node;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-#[derive(Deserialize, Serialize)]
+#[derive(Clone, Deserialize, Serialize)]
 pub(super) struct Addresses {
     /// The addresses of all brokers, separated by commas.
     pub(super) bootstrap: String,
@@ -76,4 +79,15 @@ impl Addresses {
             command.env_remove(name).envs(value.map(|it| (name, it)));
         }
     }
+}
+
+/// Connects to a broker without a login.
+pub(super) fn connect(address: &str, timeout: Duration) -> Outcome<Cluster> {
+    Cluster::connect(ClientOptions {
+        bootstrap: vec![address.to_owned()],
+        client_id: "ottla-dev".to_owned(),
+        timeout,
+        access: Access::default(),
+        log_notice: |_| {},
+    })
 }

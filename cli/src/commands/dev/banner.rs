@@ -46,7 +46,7 @@ pub(super) fn print_of_supervised(layout: &Layout<'_>, addresses: &Addresses, re
     name_build();
     let mut client = format!("{} -b {}", program(), addresses.bootstrap);
     if let Some(user) = layout.args.users.first() {
-        client += &format!(" {}", user.without_password().flags().join(" "));
+        client += &user.example_flags();
     }
     notice!("  Try:     echo hello | {client} produce greetings");
     if let [_, .., last] = &brokers[..] {

@@ -1,7 +1,7 @@
 //! The processes of supervised brokers. A broker that exits without being asked to is restarted
 //! after a short delay. Each ends by itself when this process does.
 
-use std::io::{self, BufRead as _, BufReader};
+use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, OnceLock};
@@ -14,11 +14,13 @@ use super::addresses::{Addresses, BrokerAddresses};
 use super::cleanup::Cleanup;
 use super::layout::Layout;
 use crate::access::Properties;
+use crate::commands::scripts::random_id;
 use crate::http::{Address, HttpClient};
 use crate::output::notice;
 
 /// Long enough for the user to observe the cluster while a killed broker is down.
 const RESTART_AFTER: Duration = Duration::from_secs(5);
+const CLUSTER_ID: &str = "CLUSTER_ID";
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct Cluster<'a> {
@@ -26,6 +28,9 @@ pub(super) struct Cluster<'a> {
     proxy: Option<&'a Proxy>,
     /// The environment variables that the brokers do not get.
     skipped: Vec<String>,
+    /// A reset keeps this id. Java's client can fail if it meets another cluster at several
+    /// addresses at once.
+    cluster_id: String,
     /// The brokers in the order of their ids, which begin at 1.
     members: Vec<Member>,
 }
@@ -54,6 +59,7 @@ impl<'a> Cluster<'a> {
             layout,
             proxy,
             skipped,
+            cluster_id: random_id().to_string(),
             members: Vec::new(),
         };
         for id in cluster.ids() {
@@ -72,11 +78,16 @@ impl<'a> Cluster<'a> {
 
     /// Kills all brokers, and starts empty ones on the same ports.
     pub(super) fn replace_all(&mut self) -> io::Result<()> {
+        // All are killed at once, so that none reports the end of another.
+        for member in &mut self.members {
+            if let Member::Running(process) = member {
+                process.stop(Signal::KILL);
+            }
+        }
         let mut proxy_ports = Vec::new();
         for member in &mut self.members {
             proxy_ports.push(match std::mem::replace(member, Member::Stopped) {
                 Member::Running(mut process) => {
-                    process.stop(Signal::KILL);
                     process.child.wait()?;
                     process.proxy_port
                 }
@@ -90,6 +101,18 @@ impl<'a> Cluster<'a> {
         Ok(())
     }
 
+    /// Lets the brokers accept clients. Before that, their connections wait.
+    pub(super) fn admit_clients(&mut self) {
+        self.members.iter_mut().for_each(Member::admit_clients);
+    }
+
+    /// Starts a broker again, with the data that it had.
+    fn respawn(&self, id: u16) -> io::Result<Member> {
+        let mut member = self.spawn(id, None)?;
+        member.admit_clients();
+        Ok(member)
+    }
+
     /// `open_port` is the proxy's port for this broker, if it is still open.
     fn spawn(&self, id: u16, open_port: Option<Listener>) -> io::Result<Member> {
         let ports = self.layout.ports_of(id).kafka;
@@ -99,6 +122,11 @@ impl<'a> Cluster<'a> {
         command.args(self.layout.arguments(id));
         for variable in &self.skipped {
             command.env_remove(variable);
+        }
+        let has_own_id = std::env::var_os(CLUSTER_ID).is_some()
+            && !self.skipped.iter().any(|it| it == CLUSTER_ID);
+        if self.layout.can_reset() && !has_own_id {
+            command.env(CLUSTER_ID, &self.cluster_id);
         }
         if !self.layout.args.command.is_empty() {
             // After Ctrl-C, the user's command may need the brokers to clean up.
@@ -175,7 +203,7 @@ impl<'a> Cluster<'a> {
                     _ => continue,
                 },
                 Member::Exited(at) if at.elapsed() >= RESTART_AFTER => self
-                    .spawn(id, None)
+                    .respawn(id)
                     .unwrap_or_else(|_| Member::Exited(Instant::now())),
                 _ => continue,
             };
@@ -207,7 +235,7 @@ impl<'a> Cluster<'a> {
             }
             (BrokerAction::Start, Member::Exited(_)) => {}
             (BrokerAction::Start, Member::Stopped) => {
-                *self.member(id) = self.spawn(id, None).map_err(|error| error.to_string())?;
+                *self.member(id) = self.respawn(id).map_err(|error| error.to_string())?;
             }
             (BrokerAction::Stop, Member::Running(process)) => process.stop(Signal::TERM),
             (BrokerAction::Kill, Member::Running(process)) => process.stop(Signal::KILL),
@@ -227,6 +255,16 @@ impl<'a> Cluster<'a> {
             }
         }
         Ok(false)
+    }
+}
+
+impl Member {
+    fn admit_clients(&mut self) {
+        if let Member::Running(process) = self
+            && let Some(input) = &mut process.child.stdin
+        {
+            let _ = input.write_all(b"\n");
+        }
     }
 }
 

@@ -26,21 +26,20 @@ pub(super) fn report_applied(loaded: &Loaded) {
 }
 
 /// Names the variables that configure supervised brokers. If `may_skip` is set, returns those that
-/// would keep the brokers from starting.
-pub(super) fn review(mut sources: Sources, may_skip: bool) -> Vec<String> {
+/// would keep one of the brokers from starting.
+pub(super) fn review(mut brokers: Vec<Sources>, may_skip: bool) -> Vec<String> {
+    let find = |sources: &Sources| culprit(sources, &sources.clone().load().err()?);
     let mut skipped = Vec::new();
-    loop {
-        let error = match sources.clone().load() {
-            Ok(loaded) => break report_applied(&loaded),
-            Err(error) => error,
-        };
-        // The brokers report an error that remains.
-        let Some((variable, why)) = culprit(&sources, &error).filter(|_| may_skip) else {
-            break;
-        };
+    while let Some((variable, why)) = brokers.iter().filter(|_| may_skip).find_map(find) {
         notice!("note: the broker ignores the variable {variable}: {why}");
-        sources.environment.retain(|(name, _)| *name != variable);
+        for sources in &mut brokers {
+            sources.environment.retain(|(name, _)| *name != variable);
+        }
         skipped.push(variable);
+    }
+    // The brokers report an error that remains.
+    if let Some(Ok(loaded)) = brokers.pop().map(Sources::load) {
+        report_applied(&loaded);
     }
     skipped
 }

@@ -81,8 +81,8 @@ fn port_after(first: u16, distance: u16) -> io::Result<u16> {
 pub(super) struct BrokerPorts {
     pub(super) kafka: Ports,
     pub(super) http: Ports,
-    /// With faults or users, the port on which the brokers reach each other without the proxy and
-    /// without a login.
+    /// With faults, users or a seed, the port on which the brokers reach each other without the
+    /// proxy and without a login. Clients are held until the setup has run on this port.
     pub(super) internal: u16,
     controller: u16,
     pub(super) registry: u16,
@@ -173,7 +173,16 @@ impl<'a> Layout<'a> {
     }
 
     fn has_internal_listener(&self) -> bool {
-        self.has_faults || !self.args.users.is_empty()
+        // The seed of a reset must be loaded before running clients create its topics.
+        let is_reloaded = self.args.seed.is_some() && self.can_reset();
+        let mut keys = self
+            .args
+            .overrides
+            .iter()
+            .filter_map(|it| it.split('=').next());
+        let has_own =
+            keys.any(|key| LISTENER_KEYS.contains(&key.trim()) || key.contains("inter.broker"));
+        self.has_faults || !self.args.users.is_empty() || is_reloaded && !has_own
     }
 
     /// Returns an address of each broker that bypasses the proxy and the login of `--user`.
@@ -207,6 +216,7 @@ impl<'a> Layout<'a> {
             ("--disposable", self.args.memory),
             ("--memory", self.args.memory && self.scratch.is_none()),
             ("--strict", self.args.strict),
+            ("--held", self.has_internal_listener()),
         ];
         let flags = flags.into_iter().filter(|(_, is_set)| *is_set);
         all.extend(flags.map(|(flag, _)| flag.to_owned()));

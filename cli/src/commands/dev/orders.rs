@@ -44,8 +44,8 @@ pub(super) fn queue() -> (Supervisor, Orders) {
 }
 
 impl Orders {
-    /// Works on the oldest order for each broker. A reset cancels the orders before it. If it fails,
-    /// the brokers are of no use, so this fails too.
+    /// Works on the oldest order for each broker. A reset cancels the orders before it. If it
+    /// fails, the brokers are of no use, so this fails too.
     pub(super) fn advance(
         &mut self,
         cluster: &mut Cluster<'_>,

@@ -10,8 +10,8 @@ use rustix::process::{Pid, Signal, WaitOptions, getsid, kill_process, waitpid};
 const CHILDREN: &str = "/proc/thread-self/children";
 const REAP_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Runs `work`, and then kills the orphans of this session. `work` gets a thread of its own, because
-/// the kernel gives orphans to the main thread, which then has no other children.
+/// Runs `work`, and then kills the orphans of this session. `work` gets a thread of its own,
+/// because the kernel gives orphans to the main thread, which then has no other children.
 pub(super) fn adopt_during<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     // A shell that has become this process by `exec` may have left it children of its own.
     if !Path::new(CHILDREN).exists() || !orphans().is_empty() || !ottla_os::adopt_orphans() {

@@ -268,7 +268,7 @@ impl Step {
             }
         };
         let mut command = Command::new(std::env::current_exe()?);
-        command.args(user.into_iter().flat_map(User::flags));
+        command.args(user.map(User::registry_flag));
         addresses.pass_to(command.args(&self.arguments));
         let output = command.stdin(input).stdout(Stdio::null()).output()?;
         let messages = String::from_utf8_lossy(&output.stderr);

@@ -4,11 +4,10 @@
 use std::io::{self, ErrorKind};
 use std::time::{Duration, Instant};
 
-use ottla_client::cluster::{Access, ClientOptions};
 use ottla_faults::{Controls, Listener, Proxy, Rule};
 use ottla_server::signals::Signals;
 
-use super::addresses::Addresses;
+use super::addresses::{Addresses, connect};
 use super::cluster::Cluster;
 use super::command::UserCommand;
 use super::layout::{LISTENER_KEYS, Layout};
@@ -58,7 +57,8 @@ fn run_to_end(args: &DevArgs, brokers: u16, prints_json: bool) -> Outcome<i32> {
     check(args, &rules, brokers, has_faults)?;
     let mut signals = signals()?;
     let layout = Layout::new(args, brokers, has_faults).map_err(not_started)?;
-    let sources = args.sources(&layout.overrides(1))?;
+    let sources = (1..=brokers).map(|id| args.sources(&layout.overrides(id)));
+    let sources = sources.collect::<Outcome<_>>()?;
     let skipped = environment::review(sources, !args.command.is_empty());
     let (supervisor, orders) = orders::queue();
     let proxy = (has_faults || layout.can_reset()).then(|| start_proxy(&layout, supervisor));
@@ -120,8 +120,13 @@ impl Setup<'_> {
             .proxy
             .filter(|_| layout.can_reset())
             .map(Proxy::reset_url);
-        users::store(&layout.args.users, &addresses)?;
+        let direct = layout.direct(&addresses);
+        users::store(&layout.args.users, &direct)?;
         if let Some(seed) = &self.seed {
+            let addresses = Addresses {
+                bootstrap: direct.join(","),
+                ..addresses.clone()
+            };
             seed.load(&addresses, layout.args.users.first())?;
         }
         if let Some(proxy) = self.proxy {
@@ -130,6 +135,7 @@ impl Setup<'_> {
                 .try_for_each(|rule| proxy.add(rule))
                 .map_err(Fault::usage)?;
         }
+        cluster.admit_clients();
         Ok(addresses)
     }
 
@@ -150,7 +156,7 @@ impl Setup<'_> {
             if let Some(code) = command.as_mut().and_then(UserCommand::exit_code) {
                 return Ok(code);
             }
-            // An order comes first, so that a port that is closed in this round is free in the next.
+            // An order comes first, so that a port that is closed now is free in the next round.
             orders.advance(cluster, |cluster| {
                 self.proxy.into_iter().for_each(Proxy::clear);
                 cluster.replace_all().map_err(not_started)?;
@@ -244,14 +250,7 @@ fn wait_until_ready(
 /// cluster. A broker that cannot be asked, because it needs a login, does not delay the start.
 fn know_each_other(brokers: &[String]) -> bool {
     let known_to = |address: &String| {
-        let options = ClientOptions {
-            bootstrap: vec![address.clone()],
-            client_id: "ottla-dev".to_owned(),
-            timeout: METADATA_TIMEOUT,
-            access: Access::default(),
-            log_notice: |_| {},
-        };
-        let mut client = ottla_client::cluster::Cluster::connect(options).ok()?;
+        let mut client = connect(address, METADATA_TIMEOUT).ok()?;
         Some(client.metadata(Some(&[]), false).ok()?.brokers.len())
     };
     let mut counts = brokers.iter().map_while(known_to);

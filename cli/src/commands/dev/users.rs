@@ -4,17 +4,14 @@
 use std::str::FromStr;
 use std::time::Duration;
 
-use ottla_client::cluster::Cluster;
 use ottla_client::retry::Backoff;
+use ottla_client::users::credentials;
 use ottla_security::Secret;
 
-use super::addresses::Addresses;
-use crate::access::Properties;
-use crate::arguments::{BOOTSTRAP, client_options};
-use crate::fault::Outcome;
+use super::addresses::connect;
+use crate::fault::{Exit, Fault, Outcome};
 
 pub(super) const PROTOCOL: &str = "SASL_PLAINTEXT";
-const SCRAM: [&str; 2] = ["SCRAM-SHA-256", "SCRAM-SHA-512"];
 /// The fewest iterations that Kafka accepts.
 const ITERATIONS: u32 = 4096;
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -48,36 +45,18 @@ impl FromStr for User {
 }
 
 impl User {
-    /// Returns the user with a word in place of the password, for an example.
-    pub(super) fn without_password(&self) -> User {
-        User {
-            name: self.name.clone(),
-            password: "PASSWORD".to_owned(),
-        }
+    /// Returns the flags with which a command logs in as this user, without the password.
+    pub(super) fn example_flags(&self) -> String {
+        format!(
+            " -X security.protocol={PROTOCOL} -X sasl.mechanism=PLAIN -X sasl.username={} \
+             -X sasl.password=PASSWORD",
+            self.name
+        )
     }
 
-    /// Returns the flags with which a command logs in as this user.
-    pub(super) fn flags(&self) -> Vec<String> {
-        let properties = self.properties("PLAIN").into_iter();
-        properties
-            .map(|(key, value)| format!("-X{key}={value}"))
-            .collect()
-    }
-
-    fn properties(&self, mechanism: &str) -> Properties {
-        let pairs = [
-            ("security.protocol", PROTOCOL),
-            ("sasl.mechanism", mechanism),
-            ("sasl.username", &self.name),
-            ("sasl.password", &self.password),
-        ];
-        Properties::from_iter(pairs.map(|(key, value)| (key.to_owned(), value.to_owned())))
-    }
-
-    fn connect(&self, address: &str, mechanism: &str) -> Outcome<Cluster> {
-        let mut properties = self.properties(mechanism);
-        properties.insert(BOOTSTRAP.to_owned(), address.to_owned());
-        Ok(Cluster::connect(client_options(&properties, TIMEOUT)?)?)
+    /// Returns the flag with which a command logs in to the registry.
+    pub(super) fn registry_flag(&self) -> String {
+        format!("-Xbasic.auth.user.info={}:{}", self.name, self.password)
     }
 }
 
@@ -93,30 +72,31 @@ pub(super) fn keys(users: &[User]) -> Vec<String> {
     let options = String::from_iter(users.iter().map(option));
     let module = "org.apache.kafka.common.security.plain.PlainLoginModule";
     vec![
-        format!("sasl.enabled.mechanisms=PLAIN,{}", SCRAM.join(",")),
+        "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512".to_owned(),
         format!("listener.name.sasl_plaintext.plain.sasl.jaas.config={module} required{options};"),
         // This matters with an authorizer. The brokers reach each other without a login.
         format!("super.users=User:ANONYMOUS;User:{}", first.name),
     ]
 }
 
-/// Stores the users for SCRAM, and waits until every broker accepts them.
-pub(super) fn store(users: &[User], addresses: &Addresses) -> Outcome {
-    let (Some(first), Some(last)) = (users.first(), users.last()) else {
+/// Stores the users for SCRAM, and waits until each of these brokers has them.
+pub(super) fn store(users: &[User], brokers: &[String]) -> Outcome {
+    let Some(first) = brokers.first().filter(|_| !users.is_empty()) else {
         return Ok(());
     };
-    let mut cluster = first.connect(&addresses.bootstrap, "PLAIN")?;
+    let mut cluster = connect(first, TIMEOUT)?;
     for user in users {
         let password = Secret::new(user.password.as_bytes());
         ottla_admin::users::create(&mut cluster, &user.name, &password, ITERATIONS, true)?;
     }
+    let expected = credentials(&mut cluster)?.len();
     let mut backoff = Backoff::within(TIMEOUT);
-    for broker in &addresses.brokers {
-        for mechanism in SCRAM {
-            while let Err(fault) = last.connect(&broker.address, mechanism) {
-                if !backoff.wait() {
-                    return Err(fault);
-                }
+    for broker in brokers {
+        let mut cluster = connect(broker, TIMEOUT)?;
+        while credentials(&mut cluster)?.len() < expected {
+            if !backoff.wait() {
+                let what = format!("the broker at {broker} has not received the users in time");
+                return Err(Fault::new("E1410", Exit::Failed, what));
             }
         }
     }

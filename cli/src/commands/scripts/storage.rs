@@ -66,7 +66,7 @@ pub(super) fn run(args: &StorageArgs) -> Outcome {
     Ok(())
 }
 
-fn random_id() -> DirectoryId {
+pub(in crate::commands) fn random_id() -> DirectoryId {
     let mut bytes: [u8; 16] = StdRng::from_os_rng().random();
     // The encoded id must not start with a dash, or it would be parsed as a flag.
     bytes[0] &= 0x7f;

@@ -40,7 +40,8 @@ macro_rules! by_partition {
                     results.extend(Some(result).filter(|it| !it.$answered.is_empty()));
                 }
                 self.$topics.retain(|it| !it.$asked.is_empty());
-                Failed::with(results, self.$topics.is_empty(), |response: &mut Self::Response, new| {
+                let is_whole = self.$topics.is_empty();
+                Failed::with(results, is_whole, |response: &mut Self::Response, new| {
                     // Some clients keep only the last entry of a topic that is listed twice.
                     let mut topics = response.$results.iter_mut();
                     let Some(old) = topics.find(|old| $(old.$field == new.$field)&&+) else {
