@@ -60,7 +60,7 @@ def writable(config: Config, topic: str, partitions: int, seconds: int = 15) -> 
             topic, b"x", partition=partition, on_delivery=lambda error, _: errors.append(error)
         )
     producer.flush(seconds + 5)
-    return errors.count(None)
+    return sum(error is None for error in errors)
 
 
 class Load:
