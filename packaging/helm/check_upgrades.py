@@ -8,6 +8,7 @@ from release import QUICK, RELEASED, SMALL, Release, main
 TYPO: Tree = {"image": {"tag": "mistyped"}}
 # The second key also keeps the check from logging in with the installed configuration.
 WRONG_KEYS: Tree = {"config": {"log.retention.hours": "soon", "ssl.key.password": "${no:such}"}}
+WRONG_VALUE: Tree = {"config": {"log.retention.hours": "soon"}}
 CHANGE: Tree = {"config": {"num.partitions": 2}}
 # The pods need this Secret to start, so without it a restarted pod stays down.
 SECRET_KEY: Tree = {"secretKeyRef": {"name": "level", "key": "level"}}
@@ -40,6 +41,14 @@ def mistakes(release: Release) -> None:
     release.settle()
     load.check("a rollback repairs the pod that has a wrong key")
     load.running = False
+
+    release.upgrade(WRONG_VALUE)
+    release.wait_for("the crash", lambda: "CrashLoop" in release.kubectl("get pods"))
+    release.kubectl(f"delete pod {RELEASE}-0 --grace-period 1")
+    release.wait_for("the second crash", lambda: release.kubectl("get pods").count("CrashLoop") > 1)
+    release.must(release.try_rollback(good))
+    release.settle()
+    expect("a rollback repairs a cluster without a quorum", round_trip(release.clients, "orders"))
 
 
 def pod_down(release: Release) -> None:

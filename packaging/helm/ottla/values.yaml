@@ -17,8 +17,9 @@ upgradeCheck:
   enabled: true
   # The time for pulling the image and for the check, which waits up to 40 s for the cluster.
   timeoutSeconds: 120
+  # It requests nothing, so that it also starts on full nodes. A LimitRange may need more.
   resources:
-    requests: { cpu: 50m, memory: 64Mi }
+    requests: { cpu: "0", memory: "0" }
     limits: { cpu: 500m, memory: 256Mi }
 
 # With OnDelete, an upgrade stops no pod, and a pod gets the change when you delete it. Use it to

@@ -97,7 +97,7 @@ check_restarts() {
         if ((first_unready < 0)) && cluster health --ignore-copies >/dev/null; then
             return 0
         fi
-        echo "$answer"
+        grep -v -e --command-config <<<"$answer"
         ((first_unready < 0)) || echo "$release-$first_unready is not ready."
         echo "The rolling update would stop $release-$id, which the cluster needs."
         echo "  To repair a pod, upgrade with --set updateStrategy=OnDelete, and delete that pod."
@@ -105,10 +105,22 @@ check_restarts() {
     done
 }
 
+# Whether no majority of the voters serves, and the cluster confirms that it has no controller.
+has_lost_quorum() {
+    local id commas running=0
+    commas="$(setting controller.quorum.voters | tr -cd ,)"
+    for id in "${serving[@]}"; do
+        ((id > ${#commas})) || ((running += 1))
+    done
+    ((running * 2 <= ${#commas} + 1)) && ! cluster voter list -o csv | grep -q '^[0-9]*,leader,'
+}
+
 new_file=/var/lib/ottla/new.properties
 base64 -d <<<"$new_properties" >"$new_file"
 until reason="$(find_pods && check_removals && check_restarts)"; do
     if ((SECONDS >= patience_seconds)); then
+        # Such a cluster takes no writes, and this revision may be its repair.
+        ! { find_pods && check_removals && has_lost_quorum; } >/dev/null || exit 0
         echo "$reason"
         echo "Refused: nothing has been changed. To proceed anyway, upgrade with"
         echo "--set upgradeCheck.enabled=false, or roll back with --no-hooks."

@@ -8,7 +8,7 @@ the Job may not depend on `lookup`.
 {{- $set := include "ottla.statefulSet" . | fromYaml }}
 {{- $pod := $set.template.spec }}
 {{- $container := first $pod.containers }}
-{{- $resources := dict "requests" (dict "cpu" "50m" "memory" "64Mi")
+{{- $resources := dict "requests" (dict "cpu" "0" "memory" "0")
   "limits" (dict "cpu" "500m" "memory" "256Mi") }}
 apiVersion: batch/v1
 kind: Job
