@@ -289,7 +289,9 @@ fn check_as_kafka(
     text: &str,
     config: &Config,
 ) -> Result<(), AlterError> {
-    let before = now.or(config.static_values.text(name)).or(key.default);
+    let before = now
+        .or_else(|| config.static_values.text(name))
+        .or(key.default);
     let counts = [before.unwrap_or_default(), text].map(str::parse::<i64>);
     let is_large_step =
         matches!(counts, [Ok(old), Ok(new)] if new < old / 2 || new > old.saturating_mul(2));
