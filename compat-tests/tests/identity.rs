@@ -231,3 +231,22 @@ fn a_second_process_replaces_a_broker_only_while_it_is_silent_and_that_one_exits
     wait_for_failure(&mut old, "has replaced this one")?;
     new.assert_alive()
 }
+
+#[test]
+fn a_voter_whose_directory_is_unreadable_keeps_its_vote() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let [first, second, third] = grown_cluster(folder.path())?;
+    let settings = third.kill()?;
+    let (data, away) = (settings.data(), settings.folder.join("away"));
+    std::fs::rename(&data, &away)?;
+    // Unlike a lack of permissions, a link to itself also stops root.
+    std::os::unix::fs::symlink(&data, &data)?;
+    wait_for_failure(&mut Broker::begin(settings.clone())?, "E1407")?;
+    // This change follows any removal that the failed start has caused.
+    eventually(|| ottla_ok(first.bootstrap(), "topic create a --if-not-exists"))?;
+    std::fs::remove_file(&data)?;
+    std::fs::rename(&away, &data)?;
+    second.kill()?;
+    let _third = Broker::start(settings)?;
+    eventually(|| ottla_ok(first.bootstrap(), "topic create b --if-not-exists")).map(drop)
+}

@@ -48,7 +48,8 @@ pub use adopt::{KAFKA_METADATA_DIR, KAFKA_METADATA_KEPT, Owner, adopt, adopt_bes
 pub use directories::{DIRECTORIES, KnownDirectory, read_directories, write_directories};
 pub(crate) use identity::raise_format;
 pub use identity::{
-    DirectoryId, Identity, LogDir, NewIds, OpenError, Wanted, has_identity, open, prepare,
+    DirectoryId, Identity, LogDir, NewIds, OpenError, Wanted, has_identity, lacks_identity, open,
+    prepare,
 };
 pub(crate) use run::Run;
 pub use run::{RUN, begin_run, end_run, recorded_run};

@@ -11,7 +11,7 @@ use ottla_controller::raft::read_initial_controllers;
 use ottla_controller::{Command, Controller};
 use ottla_protocol::types::BrokerId;
 use ottla_replica::clock::Clock;
-use ottla_storage::layout::has_identity;
+use ottla_storage::layout::lacks_identity;
 use parking_lot::Mutex;
 use rand::Rng as _;
 use rand::rngs::StdRng;
@@ -93,7 +93,8 @@ impl QuorumDiscovery {
             _thread: thread,
         };
         let metadata = config.metadata_dir().filter(|_| storage == Storage::Disk);
-        if !metadata.is_some_and(|path| has_identity(path)) {
+        // A voter that says it is empty loses its vote, so an unreadable directory must not count.
+        if metadata.is_none_or(|path| lacks_identity(path)) {
             discovery.begin(config.cluster_id.clone())?;
         }
         Ok(Some(discovery))

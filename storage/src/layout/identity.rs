@@ -173,6 +173,11 @@ pub fn has_identity(path: &Path) -> bool {
     path.join(META_PROPERTIES).exists()
 }
 
+/// Whether a directory is known to have no identity. An unreadable directory may have one.
+pub fn lacks_identity(path: &Path) -> bool {
+    matches!(path.join(META_PROPERTIES).try_exists(), Ok(false))
+}
+
 /// Whether the directory has the file `ottla.format`. Fails if the version in it is unknown.
 pub(super) fn read_stamp(disk: &dyn Disk) -> Result<bool, LayoutError> {
     let Some(content) = read_small(disk, FORMAT_STAMP)? else {
