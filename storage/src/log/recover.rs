@@ -645,7 +645,7 @@ impl Log {
                 .loaded_index()
                 .is_some_and(|index| !index.persisted.sound)
             {
-                self.remove_index_files(segment.base_offset)?;
+                self.remove_indexes_of_kept_segment(segment.base_offset)?;
                 removed = true;
             }
         }

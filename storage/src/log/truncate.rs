@@ -212,7 +212,7 @@ impl Log {
         self.remove_unfinished_snapshots()?;
         self.remove_snapshots_above(end)?;
         self.remove_segments_after(at)?;
-        self.remove_index_files(self.segments[at].base_offset)?;
+        self.remove_indexes_of_kept_segment(self.segments[at].base_offset)?;
         self.sync_directory()?;
         let segment = &mut self.segments[at];
         let cut_off = cut.file.truncate(u64::from(cut.position));
@@ -289,9 +289,23 @@ impl Log {
         self.remove_index_files(base)
     }
 
-    /// Deletes a segment's index files. They are written in place and trusted below the recovery
-    /// point, so truncating a segment must delete them. Otherwise their stale entries would be
-    /// trusted once the recovery point has advanced.
+    /// Deletes the index files of a segment that is truncated or recovered. They are written in
+    /// place, and their stale entries would be trusted once the recovery point has advanced.
+    ///
+    /// An offset index without a transaction index means that the segment has no aborted
+    /// transactions. A power loss must not leave that state, so the offset index goes durably
+    /// first.
+    pub(super) fn remove_indexes_of_kept_segment(&self, base: Offset) -> Result<(), LogError> {
+        let aborted = path(&self.dir, base, SegmentFile::TransactionIndex);
+        if self.disk.exists(&aborted).at_path(&aborted)? {
+            let offsets = path(&self.dir, base, SegmentFile::OffsetIndex);
+            remove_if_exists(&*self.disk, &offsets).at_path(&offsets)?;
+            self.sync_directory()?;
+        }
+        self.remove_index_files(base)
+    }
+
+    /// Deletes the index files of a segment that is deleted or replaced.
     pub(super) fn remove_index_files(&self, base: Offset) -> Result<(), LogError> {
         for kind in INDEX_FILES {
             let path = path(&self.dir, base, kind);

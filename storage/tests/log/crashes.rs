@@ -1,12 +1,15 @@
 //! Tests every crash point of the operations that write. The disk halts after each single change,
 //! the machine then crashes in several ways, and the log must recover to a consistent state.
 
+use std::sync::Arc;
+
+use ottla_protocol::types::Offset;
 use ottla_storage::disk::Disk;
 use ottla_storage::disk::memory::Crash;
-use ottla_storage::log::Retention;
+use ottla_storage::log::{Log, LogConfig, Retention};
 use ottla_testkit::tier::quick_or_long;
 
-use super::world::World;
+use super::world::{DIR, World};
 
 type Story = fn(&mut World) -> Result<(), ()>;
 
@@ -123,7 +126,7 @@ fn a_crash_anywhere_around_zeros_written_ahead_loses_nothing_and_reports_nothing
     for seed in 0..40 {
         let mut world = World::new(seed);
         prepare(&mut world);
-        let files = world.disk.list(super::world::DIR).unwrap();
+        let files = world.disk.list(DIR).unwrap();
         let logs = files.iter().filter(|file| file.name.ends_with(".log"));
         let on_disk: u64 = logs.map(|file| file.len_bytes).sum();
         longer += u64::from(on_disk > world.log().size_bytes());
@@ -257,11 +260,57 @@ fn a_crash_anywhere_in_a_recovery_is_recovered_from() {
             world.crash(Crash::PowerLoss { seed });
             world.disk.halt_after(halt_after);
             let saved = world.saved;
-            let disk = std::sync::Arc::new(world.disk.clone());
+            let disk = Arc::new(world.disk.clone());
             let config = world.config.clone();
-            let _ = ottla_storage::log::Log::open(disk, super::world::DIR, config, saved, 0);
+            let _ = Log::open(disk, DIR, config, saved, 0);
             world.crash(Crash::PowerLoss { seed: seed + 1_000 });
             world.reopen(&format!("seed {seed}, recovery halted after {halt_after}"));
         }
     }
+}
+
+/// Returns a log whose only segment has aborted transactions before each of two checkpoints, and
+/// the offset of the first checkpoint.
+fn aborts_before_two_checkpoints() -> (World, Offset) {
+    let mut world = World::new(0);
+    world.config = LogConfig::default();
+    world.log().set_config(LogConfig::default());
+    let [first, _] = [(); 2].map(|()| {
+        let from = world.log().log_end_offset();
+        (0..30).for_each(|_| world.append_transactional().unwrap());
+        assert!(world.flush(true));
+        let end = world.log().log_end_offset();
+        let aborted = world.log().aborted_transactions(from, end).unwrap();
+        assert!(!aborted.is_empty());
+        end
+    });
+    (world, first)
+}
+
+/// A power loss may undo any of the removals of index files. If it undoes only those of the offset
+/// and the time index, the segment must not pass for one without aborted transactions.
+fn aborts_survive_power_losses_in(step: fn(&mut World, Offset)) {
+    for halt_after in 0..12 {
+        for seed in 0..32 {
+            let (mut world, first_checkpoint) = aborts_before_two_checkpoints();
+            world.saved.recovery_point = first_checkpoint;
+            world.disk.halt_after(halt_after);
+            step(&mut world, first_checkpoint);
+            world.crash(Crash::PowerLoss { seed });
+            world.reopen(&format!("seed {seed}, halted after {halt_after}"));
+        }
+    }
+}
+
+#[test]
+fn a_power_loss_in_a_truncation_keeps_the_earlier_aborted_transactions() {
+    aborts_survive_power_losses_in(|world, offset| drop(world.truncate(offset.0)));
+}
+
+#[test]
+fn a_power_loss_in_a_recovery_keeps_the_earlier_aborted_transactions() {
+    aborts_survive_power_losses_in(|world, _| {
+        let disk = Arc::new(world.disk.clone());
+        let _ = Log::open(disk, DIR, world.config.clone(), world.saved, 0);
+    });
 }

@@ -246,6 +246,7 @@ impl Transactor {
             self.commits = false;
             self.starts_over = !self.keeps_epoch_after_abort();
         }
+        tracing::debug!("{} ms: {self:?} sends", now.as_millis());
         let frame = self.request();
         link.send(&frame);
         self.awaited = Some(self.next_correlation_id);
@@ -382,6 +383,7 @@ impl Transactor {
     ) -> Result<(), Violation> {
         let (error, next_producer) = self.read(frame)?;
         let error = ErrorCode(error);
+        tracing::debug!("{} ms: {self:?} gets {error:?}", now.as_millis());
         if error.is_ok() && self.is_lone {
             self.go_on_alone(next_producer, now);
         } else if error.is_ok() {

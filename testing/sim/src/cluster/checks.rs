@@ -133,6 +133,9 @@ impl World {
             let what = format!("committed records left a log: {incident:?}");
             return Err(Violation::Answer { what });
         }
+        for topic in transactor::TOPICS {
+            self.check_aborted_transactions(topic)?;
+        }
         self.check_ledger()?;
         self.check_groups()
     }
@@ -220,6 +223,26 @@ impl World {
         }
         let what = format!("broker {leader} is not replaced: {}", self.state());
         Err(Violation::Stuck { what })
+    }
+
+    /// Checks that the replicas know the same aborted transactions. Each has its own index of them.
+    fn check_aborted_transactions(&self, topic: &str) -> Result<(), Violation> {
+        let aborted_on = |id: &BrokerId| {
+            let broker = machine_of(&self.machines, *id)?.broker()?;
+            let replica = broker.replicas.partitions.get(topic, 0)?;
+            let marks = replica.marks().ok()?;
+            let (start, end) = (marks.log_start_offset, marks.log_end_offset);
+            let aborted = replica.with_log(|log| log.aborted_transactions(start, end))?;
+            let offsets = |one: &AbortedTransaction| (one.first_offset.0, one.last_offset.0);
+            Some(Vec::from_iter(aborted.ok()?.iter().map(offsets)))
+        };
+        let replicas = &self.known[topic][0].replicas;
+        let lists = Vec::from_iter(replicas.iter().map(aborted_on));
+        if lists.iter().all(|list| list.is_some() && *list == lists[0]) {
+            return Ok(());
+        }
+        let what = format!("{topic} has the aborted transactions {lists:?} on {replicas:?}");
+        Err(Violation::Answer { what })
     }
 
     /// Checks the records of committed transactions, and the offset that was committed with the
