@@ -58,6 +58,20 @@ fn the_default_http_port_is_used_only_while_it_is_free() {
 }
 
 #[test]
+fn an_orphan_is_killed_if_the_session_began_outside_the_pid_namespace() {
+    require!(NAMESPACES);
+    // `timeout` starts a process group of its own.
+    let command = "(env -i timeout 600 sh -c 'echo $$; exec sleep 600 >&-' 2>&- &) | head -n 1";
+    let script = r#"pid=$("$0" dev --memory -- sh -c "$1") && [ "$pid" ] && ! kill -0 "$pid""#;
+    let output = Command::new("unshare")
+        .args(["--pid", "--fork", "--mount-proc"])
+        .args(["sh", "-c", script, OTTLA, command])
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
 fn commands_backups_and_links_log_in_to_hosted_kafka() {
     pytest("test_hosted.py");
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, WaitOptions, getsid, kill_process, waitpid};
+use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, waitpid};
 
 const CHILDREN: &str = "/proc/thread-self/children";
 const REAP_INTERVAL: Duration = Duration::from_millis(50);
@@ -37,9 +37,18 @@ pub(super) fn adopt_during<T: Send>(work: impl FnOnce() -> T + Send) -> T {
 
 /// Spares other sessions, because a daemon such as Gradle's also serves other commands.
 fn kill(orphan: Pid) -> bool {
-    getsid(Some(orphan)) == getsid(None)
+    session_of(orphan) == session_of(getpid())
         && kill_process(orphan, Signal::KILL).is_ok()
         && waitpid(Some(orphan), WaitOptions::empty()).is_ok()
+}
+
+/// The session is 0 if its leader is outside this PID namespace, which `rustix::process::getsid`
+/// cannot return.
+fn session_of(pid: Pid) -> Option<String> {
+    let stat = ottla_os::kernel_file(Path::new(&format!("/proc/{}/stat", pid.as_raw_pid())));
+    // The state, the parent and the group come between the program's name and the session.
+    let (_, fields) = stat.rsplit_once(')')?;
+    fields.split_whitespace().nth(3).map(str::to_owned)
 }
 
 fn orphans() -> Vec<Pid> {
