@@ -6,10 +6,10 @@ use ottla_testkit::require;
 
 use crate::{OTTLA, free_port};
 
-fn run_flows(brokers: usize) {
+fn run_script(command: &str, brokers: usize) {
     let ports = Vec::from_iter((0..3 * brokers).map(|_| free_port().to_string()));
     let output = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/console"))
-        .arg("flows")
+        .arg(command)
         .envs([("OTTLA", OTTLA), ("PORTS", &ports.join(" "))])
         .output()
         .unwrap();
@@ -21,7 +21,13 @@ fn run_flows(brokers: usize) {
 #[test]
 fn every_flow_works_on_three_brokers_of_which_one_is_dead() {
     require!(BROWSER);
-    run_flows(3);
+    run_script("flows", 3);
+}
+
+#[test]
+fn every_repair_works_on_three_brokers() {
+    require!(BROWSER);
+    run_script("repair", 3);
 }
 
 mod long {
@@ -30,6 +36,7 @@ mod long {
     #[test]
     fn every_flow_works_on_one_broker() {
         require!(BROWSER);
-        run_flows(1);
+        run_script("flows", 1);
+        run_script("repair", 1);
     }
 }
