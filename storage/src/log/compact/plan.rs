@@ -72,20 +72,23 @@ impl Log {
         } else {
             start
         };
-        // Exclude records that could still be truncated, belong to an open transaction, or be lost
-        // in a crash.
+        // Exclude records that could still be truncated, or belong to an open transaction.
         let decided_to = self.last_stable_offset(high_watermark);
-        let bound = decided_to.min(self.checkpointed);
         let mut clean_bytes = 0;
         let mut dirty_bytes = 0;
         let mut first_uncleanable = self.segments_start();
         for at in 0..self.segments.len().saturating_sub(1) {
             let end = self.segment_end(at);
+            // Above the checkpoint, a crash may lose records, and recovery takes a gap for the end
+            // of the log. That also holds for segments below the log start offset.
+            if end > self.checkpointed {
+                break;
+            }
             let size_bytes = u64::from(self.segments[at].size_bytes);
             if end > first_dirty {
                 let youngest = self.largest_timestamp(at)?;
                 let fresh = policy.min_lag_ms > 0 && youngest > now_ms - policy.min_lag_ms;
-                if end > bound || fresh {
+                if end > decided_to || fresh {
                     break;
                 }
                 dirty_bytes += size_bytes;

@@ -13,12 +13,15 @@ use crate::log::seeds::{any_crash, seeds};
 const SEED_OF_A_LOST_SEQUENCE: u64 = 1_798_287_145_389;
 /// Recovery starts at a snapshot with an open transaction, whose marker compaction has removed.
 const SEED_OF_A_REMOVED_MARKER: u64 = 1_798_859_405_163;
+/// The log start offset passes segments that are not checkpointed, and a round follows.
+const SEED_OF_A_START_ABOVE_THE_CHECKPOINT: u64 = 1_799_215_807_513;
 
 #[test]
 fn random_histories_with_compactions_truncations_retention_and_crashes_match_the_model() {
     let mut rounds = 0;
     let plain = seeds(30).chain([SEED_OF_A_LOST_SEQUENCE, SEED_OF_A_REMOVED_MARKER]);
-    let journaled = seeds(15).map(|seed| (seed, World::journaled(seed)));
+    let journaled = seeds(15).chain([SEED_OF_A_START_ABOVE_THE_CHECKPOINT]);
+    let journaled = journaled.map(|seed| (seed, World::journaled(seed)));
     for (seed, mut world) in plain.map(|seed| (seed, World::new(seed))).chain(journaled) {
         world.small_maps = true;
         world.with(|log| log.assign_leader_epoch(LeaderEpoch(0)));
