@@ -59,7 +59,12 @@ impl Oracle {
                     let what = format!("the source began at {start}, but a link skipped {gap:?}");
                     return Err(Finding::Wrong(what));
                 }
-                let mut rows = log.rows.iter();
+                // A copy that is promoted before it has skipped the gap fills it with new records.
+                let is_new = |record: &Record| {
+                    record.origin.side == log.side && record.sent_ms > gap.found_ms
+                };
+                let rows = log.rows.iter();
+                let mut rows = rows.filter(|it| !self.ledger.get(it.id).is_some_and(is_new));
                 let had = rows.find(|it| it.partition == partition && offsets.contains(&it.offset));
                 // A gap reaches back to the first record of a transaction that was open.
                 let may_be_open = |record: &Record| {
