@@ -6,7 +6,7 @@
 # through their own shell script. cli/tests/image.rs checks this file against the code, and
 # scripts/image-test builds and runs the image.
 
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /build
 # Packages in a layer of their own: it stays cached while only our code changes.
 COPY scripts scripts

@@ -12,12 +12,13 @@ step() {
 }
 
 # claim_target: call this in the clone before a build. Cargo checks freshness by file times, so
-# after a build from another clone it would mistake that clone's crates for this one's.
+# after a build from another clone it would mistake that clone's crates for this one's. The folder
+# `.fingerprint` is that of the older Cargo of scripts/platforms.
 claim_target() {
     local owner="$CARGO_TARGET_DIR/built-from"
     mkdir -p "$CARGO_TARGET_DIR"
     [ "$(cat "$owner" 2>/dev/null)" = "$PWD" ] ||
-        rm -rf "$CARGO_TARGET_DIR"/*/{,*/}.fingerprint/ottla*
+        rm -rf "$CARGO_TARGET_DIR"/*/{,*/}{build/ottla*/*/fingerprint,.fingerprint/ottla*}
     echo "$PWD" >"$owner"
 }
 

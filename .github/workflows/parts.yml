@@ -15,7 +15,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: ${{ inputs.minutes }}
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Tests mount file systems to simulate power loss, and create network namespaces.
       options: --privileged --init
       # The container's own /tmp is overlayfs, where the tests of syncfs cannot run.
@@ -32,9 +32,16 @@ jobs:
           # The upgrade test builds the released commits.
           fetch-depth: 0
       # The newest clients need newer toolchains than Debian has.
+      - uses: actions/setup-python@v5
+        with:
+          python-version-file: .python-version
+      - uses: actions/setup-java@v4
+        with:
+          distribution: temurin
+          java-version: 25
       - uses: actions/setup-node@v4
         with:
-          node-version: 22
+          node-version: 26
       - uses: actions/setup-go@v5
         with:
           go-version-file: compat-tests/clients/go/go.mod

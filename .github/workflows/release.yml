@@ -21,7 +21,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 180
     env:
-      RUSTUP_TOOLCHAIN: "1.95"
+      RUSTUP_TOOLCHAIN: "1.100"
     steps:
       - uses: actions/checkout@v4
       - name: Check that the tag names this version
@@ -31,6 +31,9 @@ jobs:
         run: sudo env "PATH=$PATH" scripts/setup --package
       - if: runner.os == 'macOS'
         run: brew install protobuf
+      - uses: actions/setup-python@v5
+        with:
+          python-version-file: .python-version
       - run: scripts/package dist
       - name: Run the manual's examples with the wheel
         run: |

@@ -8,7 +8,7 @@
 use anyhow::{Context as _, Result, ensure};
 use ottla_client::{blocking::Access, values::epoch_ms};
 use ottla_protocol::batch::BatchBuilder;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use std::collections::HashMap;
 use std::fs;
 use std::io::Write as _;

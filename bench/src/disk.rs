@@ -1,7 +1,7 @@
 //! Measures a disk without a broker: whether it has settled, and the most that it can make durable.
 
 use anyhow::Result;
-use rand::{RngCore as _, SeedableRng as _, rngs::StdRng};
+use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use rustix::fs::{FallocateFlags, Mode, OFlags};
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;

@@ -11,7 +11,7 @@ use ottla_client::stream::Stream;
 use ottla_client::values::epoch_ms;
 use ottla_protocol::batch::{BatchBuilder, Compression};
 use ottla_protocol::messages::{ApiVersionsRequest, encode_request};
-use rand::{RngCore, SeedableRng as _};
+use rand::{Rng, SeedableRng as _};
 use std::collections::VecDeque;
 use std::io::{Read, Write as _};
 use std::net::TcpStream;
@@ -106,7 +106,7 @@ pub(crate) fn batch_in(
 }
 
 /// Fills `text` with eight-letter words from a vocabulary of a thousand.
-fn write_text(text: &mut [u8], rng: &mut impl RngCore) {
+fn write_text(text: &mut [u8], rng: &mut impl Rng) {
     for word in text.chunks_mut(8) {
         let seed = u64::from(rng.next_u32() % 1_000);
         let mut letters = rand::rngs::StdRng::seed_from_u64(seed);

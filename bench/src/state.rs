@@ -7,7 +7,7 @@ use ottla_client::state::Remote;
 use ottla_state::query::Via;
 use ottla_state::topic::{ResolvedCut, delete_snapshots, take_snapshots};
 use ottla_state::{At, Digest, StateError};
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use std::collections::HashMap;
 use std::fs::File;
 use std::io::Read as _;

@@ -2,7 +2,7 @@
 //! created here have unique names, and only those are deleted.
 
 use anyhow::{Context as _, Result, ensure};
-use rand::{RngCore as _, SeedableRng as _, rngs::StdRng};
+use rand::{Rng as _, rngs::StdRng};
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -207,5 +207,5 @@ impl Target {
 }
 
 pub fn unique_name() -> String {
-    format!("bench-{:012x}", StdRng::from_os_rng().next_u64() >> 16)
+    format!("bench-{:012x}", rand::make_rng::<StdRng>().next_u64() >> 16)
 }

@@ -69,7 +69,11 @@ impl Volume {
         let home = TempDir::with_prefix_in("volume-", parent)?;
         let [program, file, shared] = ["model", "file", "shared"].map(|it| home.path().join(it));
         let source = in_clone("bench/src/volume/model.c");
-        run("cc", "-O2 -Wall -Werror -o", &[&program, &source])?;
+        run(
+            "cc",
+            "-std=gnu23 -O2 -Wall -Werror -o",
+            &[&program, &source],
+        )?;
         fs::write(&file, "")?;
         fs::write(&shared, [0; 4096])?;
         let mut model = Command::new(program);

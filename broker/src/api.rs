@@ -70,8 +70,7 @@ pub struct Api {
 impl Api {
     const fn of<R: Guarded>(type_name: &'static str, serve: Versions, run: Run) -> Api {
         assert!(
-            R::VERSIONS.min <= serve.min
-                && (serve.max <= R::VERSIONS.max || messages::has_same_bytes(R::KEY, serve.max)),
+            R::VERSIONS.min <= serve.min && serve.max <= R::VERSIONS.max,
             "the codec cannot decode every version in this row of APIS"
         );
         let (name, suffix) = type_name.split_at(type_name.len() - "Request".len());

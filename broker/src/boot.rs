@@ -29,7 +29,7 @@ use ottla_storage::disk::Disk;
 use ottla_storage::image::StateStoreHome;
 use ottla_storage::layout::{DirectoryId, Identity, NewIds, Wanted};
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use uuid::Uuid;
 

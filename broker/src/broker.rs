@@ -30,7 +30,7 @@ use ottla_storage::image::StateStoreHome;
 use ottla_tier::Tier;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::cluster::controller_handle::ControllerHandle;
 use crate::cluster::inter_broker::InterBroker;

@@ -41,7 +41,7 @@ use ottla_state_engine::partition::{Expiry, Index, Limits, QueryContext, Snapsho
 use ottla_storage::image::StateStoreHome;
 use ottla_tier::Tier;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use crate::cluster::inter_broker::InterBroker;

@@ -34,8 +34,8 @@ pub(crate) mod transact;
 pub(crate) mod transaction;
 pub(crate) mod user;
 
+use rand::RngExt;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
 use regex::Regex;
 
 use crate::fault::{Exit, Fault, Outcome};
@@ -81,7 +81,7 @@ pub(crate) fn first_of(failures: Vec<impl Into<Fault>>, total: usize) -> Outcome
 pub(crate) fn scratch_name(command: &str) -> String {
     format!(
         "ottla-{command}-{:016x}",
-        StdRng::from_os_rng().random::<u64>()
+        rand::make_rng::<StdRng>().random::<u64>()
     )
 }
 

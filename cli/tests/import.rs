@@ -6,7 +6,7 @@ use ottla_client::record::{Record, put_json};
 use ottla_client::values::epoch_ms;
 use ottla_testkit::require;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::shell::Shell;
 
@@ -86,7 +86,7 @@ fn seeded_records() -> Vec<u8> {
 
 #[test]
 fn seeded_records_return_from_every_export_into_any_number_of_partitions() {
-    require!(CURL, JQ, NODE_20);
+    require!(CURL, JQ, NODE);
     let shell = Shell::new();
     std::fs::write(shell.folder.path().join("seeded"), seeded_records()).unwrap();
     let script = r#"
@@ -158,7 +158,7 @@ fn an_export_returns_to_its_own_topic_unchanged() {
 
 #[test]
 fn decoded_exports_of_all_schema_formats_return_to_the_same_bytes() {
-    require!(NODE_20);
+    require!(NODE);
     run(r#"
     record '{"name": "n", "type": "long"}, {"name": "b", "type": ["null", "bytes"]}' | register a
     echo 'syntax = "proto3"; message A { int64 n = 1; } message B { int64 n = 2; }' | register p
@@ -185,7 +185,7 @@ fn decoded_exports_of_all_schema_formats_return_to_the_same_bytes() {
 
 #[test]
 fn a_topic_with_a_schema_gets_encoded_records_or_a_warning() {
-    require!(NODE_20);
+    require!(NODE);
     run(r#"
     old='{"name": "n", "type": "int"}'; new=$old', {"name": "m", "type": "int", "default": 7}'
     checked() { create $1 -p 1 -c confluent.value.schema.validation=true; }

@@ -37,7 +37,7 @@ use ottla_security::{Identity, Principal, Secret};
 use ottla_storage::log::WindowBound;
 use ottla_store::Store;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::Value;
 
 use ottla_testkit::dev::Broker;

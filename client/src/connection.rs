@@ -233,10 +233,7 @@ impl Connection {
     pub fn version_of<R: Request>(&self, highest: i16) -> Result<i16, ClientError> {
         let ours = R::VERSIONS;
         let &(low, high) = self.versions.get(&R::KEY).ok_or(ClientError::NotServed)?;
-        let max = match messages::has_same_bytes(R::KEY, highest) {
-            true => highest,
-            false => ours.max.min(highest),
-        };
+        let max = ours.max.min(highest);
         let version = high.min(max);
         if version < low || version < ours.min {
             Err(ClientError::TooDifferent {

@@ -9,7 +9,7 @@ mod transactions;
 use crate::scenario::Scenario::{self, *};
 use anyhow::Result;
 use ottla_testkit::needs::{
-    GO_CLIENTS, JAVA, JAVA_2_8, KCAT, NODE_20, NODE_CLIENTS, Need, PYTHON_CLIENTS,
+    GO_CLIENTS, JAVA, JAVA_2_8, KCAT, NODE, NODE_CLIENTS, Need, PYTHON_CLIENTS,
 };
 
 /// The broker and topic prefix that a scenario uses.
@@ -68,7 +68,7 @@ pub const CLIENTS: &[Client] = &[
     },
     Client {
         name: "confluent-kafka",
-        title: "confluent-kafka for Python 2.16.1 (librdkafka 2.16)",
+        title: "confluent-kafka for Python 2.16.2 (librdkafka 2.16)",
         how: "from PyPI; `compat-tests/clients/confluent.py`",
         scenarios: &Scenario::ALL,
         needs: &[PYTHON_CLIENTS],
@@ -76,7 +76,7 @@ pub const CLIENTS: &[Client] = &[
     },
     Client {
         name: "kafka-python",
-        title: "kafka-python 3.0.12",
+        title: "kafka-python 3.0.13",
         how: "from PyPI; `compat-tests/clients/kafka_python.py`",
         scenarios: &Scenario::ALL,
         needs: &[PYTHON_CLIENTS],
@@ -110,7 +110,7 @@ pub const CLIENTS: &[Client] = &[
     },
     Client {
         name: "aiokafka",
-        title: "aiokafka 0.14.0, transactions only",
+        title: "aiokafka 0.15.0, transactions only",
         how: "the program of the group member",
         scenarios: &[Transactions],
         needs: &[PYTHON_CLIENTS],
@@ -118,15 +118,15 @@ pub const CLIENTS: &[Client] = &[
     },
     Client {
         name: "platformatic",
-        title: "@platformatic/kafka 1.35.0, transactions only",
+        title: "@platformatic/kafka 2.20.0, transactions only",
         how: "the program of the group member",
         scenarios: &[Transactions],
-        needs: &[NODE_CLIENTS, NODE_20],
+        needs: &[NODE_CLIENTS, NODE],
         run: |_, target| transactions::run_member("platformatic", target),
     },
     Client {
         name: "franz-go",
-        title: "franz-go 1.22.3, transactions only",
+        title: "franz-go 1.22.6, transactions only",
         how: "the program of the group member, with its `GroupTransactSession`",
         scenarios: &[Transactions],
         needs: &[GO_CLIENTS],
@@ -134,7 +134,7 @@ pub const CLIENTS: &[Client] = &[
     },
     Client {
         name: "sarama",
-        title: "sarama 1.61.1, transactions only",
+        title: "sarama 1.63.0, transactions only",
         how: "the program of the group member",
         scenarios: &[Transactions],
         needs: &[GO_CLIENTS],

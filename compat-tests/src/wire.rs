@@ -152,7 +152,7 @@ pub fn api_versions(bootstrap: &str) -> Result<Vec<(i16, i16, i16)>> {
 pub fn parse_api_versions(body: &[u8]) -> Result<Vec<(i16, i16, i16)>> {
     let rows = body.get(10..).context("a short answer")?;
     let i16_at = |row: &[u8], at: usize| i16::from_be_bytes([row[at], row[at + 1]]);
-    let rows = rows.chunks_exact(6);
+    let rows = rows.as_chunks::<6>().0.iter();
     Ok(rows
         .map(|row| (i16_at(row, 0), i16_at(row, 2), i16_at(row, 4)))
         .collect())

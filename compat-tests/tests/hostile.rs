@@ -8,7 +8,7 @@ use ottla_compat_tests::wire::{self, Bytes, Raw};
 use ottla_compat_tests::witness::{assert_serves, unharmed};
 use ottla_testkit::broker::{Broker, resident_bytes};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use std::io::Read as _;
 
 const UNSUPPORTED_VERSION: i16 = 35;
@@ -205,7 +205,7 @@ fn a_wrong_checksum_is_refused_with_kafkas_code_and_nothing_is_stored() -> Resul
 fn thousands_of_damaged_requests_are_survived() -> Result<()> {
     let (mut broker, topic) = started()?;
     let before = broker.resident_bytes()?;
-    let seed = StdRng::from_os_rng().random::<u64>();
+    let seed = rand::make_rng::<StdRng>().random::<u64>();
     println!("seed {seed}");
     let apis = wire::api_versions(broker.bootstrap())?;
     unharmed(&mut broker, |bootstrap| {

@@ -7,7 +7,7 @@ use ottla_compat_tests::rust_client::{self as client, Producer};
 use ottla_testkit::broker::{Broker, Settings};
 use ottla_testkit::tier::quick_or_long;
 use ottla_testkit::wait::let_pass;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
@@ -53,7 +53,7 @@ fn kills(rounds: u32, class: &str) -> Result<()> {
     let bootstrap = broker.bootstrap().to_owned();
     client::create_topic(&bootstrap, TOPIC, PARTITIONS, &[])?;
     let producer = Producer::retrying(&bootstrap)?;
-    let seed = rand::rngs::StdRng::from_os_rng().random::<u64>();
+    let seed = rand::make_rng::<rand::rngs::StdRng>().random::<u64>();
     println!("seed {seed}");
     let mut rng = rand::rngs::StdRng::seed_from_u64(seed);
     let next = AtomicU64::new(0);

@@ -8,7 +8,7 @@ use ottla_compat_tests::wire::{Raw, header};
 use ottla_testkit::broker::{Broker, Settings};
 use ottla_testkit::tier::quick_or_long;
 use ottla_testkit::wait::{eventually, let_pass, pace, until_true};
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _};
 use rdkafka::{Message as _, Offset, TopicPartitionList};
 use std::collections::BTreeMap;
@@ -252,7 +252,7 @@ fn one_round(
 
 fn rounds(mut broker: Broker, promises: &Promises) -> Result<Broker> {
     let bootstrap = broker.bootstrap().to_owned();
-    let seed = StdRng::from_os_rng().random::<u64>();
+    let seed = rand::make_rng::<StdRng>().random::<u64>();
     println!("seed {seed}");
     let mut rng = StdRng::seed_from_u64(seed);
     for round in 0..200 {

@@ -119,7 +119,7 @@ fn every_client_logs_in_with_every_mechanism_and_understands_a_refusal() -> Resu
         GO_CLIENTS,
         JAVA,
         NODE_CLIENTS,
-        NODE_20,
+        NODE,
         OPENSSL,
         PYTHON_CLIENTS
     );

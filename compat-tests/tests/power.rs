@@ -9,7 +9,7 @@ use ottla_testkit::process::{threads_of, tracer_of};
 use ottla_testkit::require;
 use ottla_testkit::tier::quick_or_long;
 use ottla_testkit::wait::{TIMEOUT, let_pass, pace, until_true};
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -70,7 +70,7 @@ fn commit_loses_nothing(partitions: i32, journal_bytes: u64, written: &str) -> R
     let bootstrap = broker.bootstrap().to_owned();
     client::create_topic(&bootstrap, "kept", partitions, &[])?;
     let producer = Producer::retrying(&bootstrap)?;
-    let seed = rand::rngs::StdRng::from_os_rng().random::<u64>();
+    let seed = rand::make_rng::<rand::rngs::StdRng>().random::<u64>();
     println!("seed {seed}");
     let mut rng = rand::rngs::StdRng::seed_from_u64(seed);
     let next = AtomicU64::new(0);

@@ -23,7 +23,7 @@ fn serializers_of_every_language_understand_each_other() -> Result<()> {
         CURL,
         GO_CLIENTS,
         NODE_CLIENTS,
-        NODE_20,
+        NODE,
         PROTO_IMPORTS,
         PYTHON_CLIENTS
     );

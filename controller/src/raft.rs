@@ -48,7 +48,7 @@ use raft::eraftpb::{
     ConfChange, ConfChangeV2, ConfState, Entry, EntryType, Message, MessageType, Snapshot,
 };
 use raft::{ProgressState, RawNode, Ready, SnapshotStatus, StateRole};
-use rand::Rng;
+use rand::RngExt;
 
 use crate::command::{Command, CommandReply, Refusal};
 use crate::decide::{BrokerReports, Decision, bootstrap_at};

@@ -12,7 +12,7 @@ use ottla_security::filter::{AclFilter, Patterns};
 use ottla_security::quota::{Entity, Kind};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 /// Decides the change and applies its records after encoding and decoding them. Returns the token's
 /// expiry time, if any.

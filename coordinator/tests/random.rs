@@ -237,7 +237,7 @@ impl World {
 
     fn join(&mut self, who: usize) {
         let token = self.token(who);
-        let topic = [b'a', b'b'][usize::from(self.random.one_in(10))];
+        let topic = b"ab"[usize::from(self.random.one_in(10))];
         let metadata = [0, 0, 0, 0, 0, 1, 0, 1, topic];
         self.actors[who].doing = Doing::Join(token);
         let actor = &self.actors[who];

@@ -66,7 +66,7 @@ def main(body: Callable[[], object]) -> NoReturn:
     try:
         body()
         code = 1 if _failed else 0
-    except (Exception, KeyboardInterrupt):  # noqa: BLE001
+    except Exception, KeyboardInterrupt:  # noqa: BLE001
         traceback.print_exc()
         code = 2
     for name in _failed:

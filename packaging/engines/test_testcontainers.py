@@ -26,8 +26,7 @@ def other_modules(image: str) -> None:
     commands = {
         "Java": f"java -Dapi.version={api} -Dorg.slf4j.simpleLogger.defaultLogLevel=warn "
         f"-cp {downloads}/java/'*' {modules}/java/Containers.java",
-        "Node": f'env PATH={downloads}/nodejs/bin:"$PATH" NODE_PATH={downloads}/node/node_modules '
-        f"node {modules}/node/containers.mjs",
+        "Node": f"env NODE_PATH={downloads}/node/node_modules node {modules}/node/containers.mjs",
         "Go": f"{downloads}/go/containers",
     }
     for language, command in commands.items():

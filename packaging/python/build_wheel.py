@@ -18,7 +18,7 @@ Name: ottla
 Version: {version}
 Summary: A broker that speaks Kafka's protocol, with pytest fixtures
 License: Apache-2.0
-Requires-Python: >=3.9
+Requires-Python: >=3.14
 Classifier: Framework :: Pytest
 Classifier: Typing :: Typed
 """

@@ -12,7 +12,7 @@ from schemas import Json, snake
 INDEX = """\
 {header}
 //!
-//! The message structs of kafka-protocol, with ours in the place of those that lack a version.
+//! The message structs of kafka-protocol, with ours in the place of some of them.
 
 pub use kafka_protocol::messages::*;
 
@@ -150,7 +150,7 @@ class Field:
         self.is_nullable = self.nullable[0] <= self.nullable[1]
         self.is_ignorable = bool(schema.get("ignorable"))
 
-        element = schema["type"].removeprefix("[]")
+        element: str = schema["type"].removeprefix("[]")
         self.type, zero = PRIMITIVES.get(element, (element, f"{element}::default()"))
         given = str(schema.get("default", "")).lower()
         self.default = given or zero

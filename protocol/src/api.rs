@@ -75,11 +75,9 @@ mod tests {
             let facts = facts($key).unwrap();
             assert_eq!(facts.name, stringify!($name));
             let range = <$request as Message>::VERSIONS;
-            let max = struct_version::<$request>($key, facts.max);
-            assert_eq!((facts.min, max), (range.min, range.max), "{}", facts.name);
+            assert_eq!((facts.min, facts.max), (range.min, range.max), "{}", facts.name);
             let range = <$response as Message>::VERSIONS;
-            let max = struct_version::<$response>($key, facts.max);
-            assert!(facts.min >= range.min && max <= range.max, "{}", facts.name);
+            assert!(facts.min >= range.min && facts.max <= range.max, "{}", facts.name);
             for version in facts.min..=facts.max {
                 let flexible = request_is_flexible($key, version);
                 let header = <$request as HeaderVersion>::header_version(version);

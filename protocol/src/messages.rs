@@ -3,8 +3,8 @@
 //! That crate trusts the lengths on the wire, so its decoders are called only here, after
 //! [`crate::guard`] has validated the body. Bytes after the last field are ignored, as in Kafka,
 //! because widely used clients send some. Record batches, Produce and Fetch have their own codecs
-//! in this crate, and messages that have a version which kafka-protocol lacks are generated into
-//! `newer/`.
+//! in this crate. The structs of the APIs that Kafka is still changing are generated into `newer/`,
+//! so that a new version need not wait for a release of kafka-protocol.
 
 use std::any::Any;
 
@@ -25,32 +25,6 @@ mod codec;
 mod newer;
 mod table;
 
-/// The API key and version of messages that are encoded exactly like the previous version, which is
-/// the latest one that their struct supports. If only the request or only the response has changed,
-/// the changed one is generated into `newer/`.
-const SAME_BYTES: &[(i16, i16)] = &[(2, 11), (18, 5), (80, 1)];
-
-/// Whether a message of this version is encoded exactly like the previous version.
-pub const fn has_same_bytes(key: i16, version: i16) -> bool {
-    let mut index = 0;
-    while index < SAME_BYTES.len() {
-        if SAME_BYTES[index].0 == key && SAME_BYTES[index].1 == version {
-            return true;
-        }
-        index += 1;
-    }
-    false
-}
-
-/// Returns the version to pass to the message struct's codec for this version on the wire.
-pub fn struct_version<T: Message>(key: i16, version: i16) -> i16 {
-    if has_same_bytes(key, version) {
-        version.min(T::VERSIONS.max)
-    } else {
-        version
-    }
-}
-
 /// A response struct of one API.
 pub trait Response: Message + Encodable + Decodable + HeaderVersion + Any {
     /// The API key of the corresponding request.
@@ -69,7 +43,7 @@ crate::for_each_api!(responses);
 /// Checks and decodes a request's body.
 pub fn decode_request<R: Request>(body: Bytes, version: i16) -> Result<R, DecodeError> {
     check_request(R::KEY, version, &body, &Budget::default())?;
-    decode_guarded(body, struct_version::<R>(R::KEY, version))
+    decode_guarded(body, version)
 }
 
 /// Like [`decode_request`], but replaces invalid UTF-8 as Kafka does.
@@ -81,7 +55,7 @@ pub fn decode_request_lossy<R: Request>(body: Bytes, version: i16) -> Result<R, 
         }
         checked => checked.map(|()| body)?,
     };
-    decode_guarded(body, struct_version::<R>(R::KEY, version))
+    decode_guarded(body, version)
 }
 
 /// Checks and decodes a response frame without its length prefix. Returns the correlation id and
@@ -104,7 +78,6 @@ pub fn decode_response<R: Response>(
         budget.memory_per_byte *= 2;
     }
     check_response(R::KEY, version, &body, &budget)?;
-    let version = struct_version::<R>(R::KEY, version);
     Ok((correlation_id, decode_guarded(body, version)?))
 }
 
@@ -163,12 +136,11 @@ fn encode_frame<T: Message + Encodable>(
     header: impl FnOnce(&mut BytesMut),
 ) -> Result<Bytes, EncodeError> {
     let refused = |_| EncodeError::NotInVersion { key, version };
-    let body_version = struct_version::<T>(key, version);
-    let body_bytes = message.compute_size(body_version).map_err(refused)?;
+    let body_bytes = message.compute_size(version).map_err(refused)?;
     let mut buf = BytesMut::with_capacity(FRAME_LEN_BYTES + HEADER_BYTES + body_bytes);
     buf.put_i32(0);
     header(&mut buf);
-    message.encode(&mut buf, body_version).map_err(refused)?;
+    message.encode(&mut buf, version).map_err(refused)?;
     let size_bytes = buf.len() - FRAME_LEN_BYTES;
     let len = i32::try_from(size_bytes).map_err(|_| EncodeError::TooLarge { size_bytes })?;
     buf[..FRAME_LEN_BYTES].copy_from_slice(&len.to_be_bytes());

@@ -30,7 +30,7 @@ use ottla_storage::journal::{ALL_SEGMENTS, FlushTiming};
 use ottla_storage::log::{Log, LogConfig, LogError, TailBudget, Validation};
 use ottla_storage::{checkpoint, layout};
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use uuid::Uuid;
 

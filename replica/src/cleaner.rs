@@ -17,7 +17,7 @@ use ottla_protocol::types::Offset;
 use ottla_storage::log::OldFiles;
 use ottla_storage::log::compact::{CompactionError, CompactionLimits, CompactionStats};
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use crate::clock::Clock;

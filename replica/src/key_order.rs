@@ -102,7 +102,7 @@ impl KeyOrder {
         let update = |old| (is_free(old) || (is_same_key(old) && old < entry)).then_some(entry);
         for probe in 0..PROBES_MAX {
             let slot = &slots[(key as usize).wrapping_add(probe) % SLOTS];
-            match slot.fetch_update(Ordering::AcqRel, Ordering::Acquire, update) {
+            match slot.try_update(Ordering::AcqRel, Ordering::Acquire, update) {
                 Ok(_) => return true,
                 Err(old) if is_same_key(old) => return old == entry,
                 Err(old) if old >> TIME_SHIFT != time >> TIME_SHIFT => return false,

@@ -13,7 +13,7 @@ use ottla_protocol::types::BrokerId;
 use ottla_storage::log::{TailBudget, ZEROS_FROM_BYTES};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng};
+use rand::{RngExt as _, SeedableRng};
 
 use crate::cleaner::Cleaner;
 use crate::clock::Clock;

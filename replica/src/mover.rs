@@ -18,7 +18,7 @@ use ottla_storage::layout;
 use ottla_storage::log::{Log, LogError, remove_copy_marker};
 use ottla_storage::scheduler::{self, Class};
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use uuid::Uuid;
 

@@ -19,7 +19,7 @@ use ottla_metrics::ScrubSample;
 use ottla_protocol::types::{Offset, TopicId};
 use ottla_storage::log::{DamagedRange, ScrubWork, Scrubbed};
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use crate::cleaner::Throttle;

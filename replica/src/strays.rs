@@ -23,7 +23,7 @@ use ottla_storage::log::leftovers;
 use ottla_storage::log::repair::QUARANTINE;
 use ottla_storage::{journal, layout};
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use uuid::Uuid;
 

@@ -34,7 +34,6 @@ use ottla_replica::shutdown::StopError;
 use ottla_security::tls::TlsError;
 use ottla_storage::image::StateStoreHome;
 use ottla_storage::layout::{self, DirectoryId, LayoutError, OpenError};
-use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
@@ -249,7 +248,7 @@ impl Starting {
         let config = self.config;
         let readiness = self.readiness;
         let bound = self.bound;
-        let mut rng = StdRng::from_os_rng();
+        let mut rng = rand::make_rng::<StdRng>();
         let clock: Arc<dyn Clock> = Arc::new(RealClock);
         readiness.enter(Phase::LoadingMetadata);
         let (authenticator, handovers) = PeerAuthenticator::new(&config, &self.certificates);

@@ -4,7 +4,7 @@
 use anyhow::{Result, ensure};
 use ottla_controller::balance::{self, BrokerLoad, PartitionLoad, Role, Scope};
 use ottla_protocol::types::BrokerId;
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use std::sync::Arc;
 use std::time::Instant;
 

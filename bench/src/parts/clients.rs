@@ -5,7 +5,7 @@
 //! counts against all records that were due meanwhile. Each record must be received exactly once.
 
 use anyhow::{Context as _, Result, ensure};
-use rand::{RngCore as _, SeedableRng as _, rngs::StdRng};
+use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, ThreadedProducer};
 use rdkafka::{ClientConfig, Message as _};

@@ -16,9 +16,9 @@ use super::{start, start_pair};
 use crate::http::printed;
 use crate::peer::{Peer, Places};
 
-const MARK: &str = "ottla_broker::connection::Connection::new";
+const MARK: &str = "<ottla_broker::connection::Connection>::new";
 /// The leading wildcard is needed because callgrind drops one of two names with the same prefix.
-const CORE: &str = "*::connection::Connection::process";
+const CORE: &str = "*::connection::Connection>::process";
 
 /// The counts per request.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -65,7 +65,7 @@ impl Counted {
         let script = format!(
             "#!/bin/sh\nexec valgrind -q --tool=callgrind --vgdb=no --collect-bus=yes \
              '--toggle-collect={CORE}' \
-             --compress-strings=no --dump-instr=yes --dump-line=no --dump-before={MARK} \
+             --compress-strings=no --dump-instr=yes --dump-line=no '--dump-before={MARK}' \
              --callgrind-out-file=\"${{0%/*}}/counts\" \"${{0%/*}}/ottla\" \"$@\"\n"
         );
         let mut places = places.clone();
@@ -151,7 +151,7 @@ fn parse(text: &str, requests: f64) -> Result<Counts> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+    use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
     #[test]
     fn only_what_our_own_functions_execute_is_summed() {

@@ -2,7 +2,7 @@
 
 use ottla_client::record::Record;
 use ottla_protocol::schema_id::SchemaId;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::distr::{Alphanumeric, SampleString as _};
 use rand::rngs::StdRng;
 

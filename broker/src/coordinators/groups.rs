@@ -29,7 +29,7 @@ use ottla_replica::log_dirs::LogDir;
 use ottla_replica::partition::Partition;
 use ottla_replica::purgatory::ConnectionSignal;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use uuid::Builder;
 

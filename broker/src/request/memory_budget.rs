@@ -86,7 +86,7 @@ impl MemoryBudget {
     fn claim_if(self: &Arc<Self>, bytes: u64, fits: impl Fn(u64) -> bool) -> Option<Claim> {
         let fits = |claimed: u64| fits(claimed).then_some(claimed + bytes);
         self.claimed_bytes
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, fits)
+            .try_update(Ordering::AcqRel, Ordering::Acquire, fits)
             .ok()?;
         Some(Claim {
             memory: Arc::clone(self),

@@ -15,7 +15,7 @@ use ottla_replica::purgatory::Waiter;
 use ottla_state::Refusal;
 use ottla_state::query::{self, Answer, CutPoint, PartitionQuery, Query, Want, Work};
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 
 use super::{States, TierWait, by_index, by_log, needs_waiting, not_now};
 

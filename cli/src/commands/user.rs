@@ -13,7 +13,6 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use ottla_security::Secret;
 use ottla_security::credential::{ITERATIONS, ScramMechanism};
-use rand::SeedableRng as _;
 use rand::distr::{Alphanumeric, SampleString as _};
 use rand::rngs::StdRng;
 
@@ -116,7 +115,7 @@ fn create(args: &CreateArgs, client: &ClientArgs) -> Outcome {
     }
     let password = match &args.password_from {
         Some(path) => read_password(path)?,
-        None => Alphanumeric.sample_string(&mut StdRng::from_os_rng(), PASSWORD_LETTERS),
+        None => Alphanumeric.sample_string(&mut rand::make_rng::<StdRng>(), PASSWORD_LETTERS),
     };
     let mut cluster = client.connect()?;
     users::create(

@@ -1,6 +1,6 @@
 """Compares the Parquet files of the three topics with the samples, in pyarrow and in DuckDB."""
 
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 import duckdb
 import pyarrow.parquet
@@ -27,7 +27,7 @@ for read in (with_pyarrow, with_duckdb):
             assert row.pop("key") == ({"n": n} if topic == "avro" else f"k{n}")
             assert row.pop("_kafka_partition") == 0
             assert row.pop("_kafka_offset") == n + (topic == "avro")
-            assert row.pop("_kafka_timestamp") == datetime.fromtimestamp(1, timezone.utc)
+            assert row.pop("_kafka_timestamp") == datetime.fromtimestamp(1, UTC)
             assert row.pop("_kafka_headers")[0] == TRACE
             assert row == {**dict.fromkeys(row), **wanted}, (read, row, wanted)
     [error] = read("avro.errors.parquet")

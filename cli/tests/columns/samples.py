@@ -1,13 +1,13 @@
 """The records of three topics as Confluent's serializers take them, and their expected rows."""
 
-from datetime import date, datetime, time, timezone
+from datetime import UTC, date, datetime, time
 from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
 Row = dict[str, Any]
 
-MOMENT = datetime(2026, 3, 4, 5, 6, 7, 890000, tzinfo=timezone.utc)
+MOMENT = datetime(2026, 3, 4, 5, 6, 7, 890000, tzinfo=UTC)
 ID = UUID("00112233-4455-6677-8899-aabbccddeeff")
 
 

@@ -14,7 +14,7 @@ use ottla_state::topic::{Entry, ResolvedCut};
 use ottla_testkit::tier::quick_or_long;
 use ottla_testkit::wait::let_pass;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 use crate::shell::Shell;

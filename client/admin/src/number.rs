@@ -140,7 +140,7 @@ impl Sum {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

@@ -10,8 +10,8 @@ use ottla_protocol::messages::alter_user_scram_credentials_request::{
 };
 use ottla_security::Secret;
 use ottla_security::credential::ScramMechanism;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
 
 pub fn must_be_new(cluster: &mut Cluster, name: &str) -> Outcome {
     if credentials(cluster)?.iter().any(|one| one.0 == name) {
@@ -50,7 +50,7 @@ pub fn upsertion(
     password: &Secret,
     iterations: u32,
 ) -> ScramCredentialUpsertion {
-    let salt: [u8; 24] = StdRng::from_os_rng().random();
+    let salt: [u8; 24] = rand::make_rng::<StdRng>().random();
     let salted = mechanism.salted(password, &salt, iterations);
     ScramCredentialUpsertion::default()
         .with_name(str_bytes(name))

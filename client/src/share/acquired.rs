@@ -148,7 +148,8 @@ mod tests {
             let data = [batch(0, &[0]), bad].concat();
             assert_eq!(unpacked(data.clone(), &[(0, 0, 1)]).1.damage, None);
             let (records, rest) = unpacked(data, &[(0, 1, 1)]);
-            assert_eq!((records, rest.missing), (vec![(0, 1)], vec![1..=1]));
+            assert_eq!(records, [(0, 1)]);
+            assert!(rest.missing.into_iter().flatten().eq([1]));
             assert!(rest.damage.is_some());
         }
     }

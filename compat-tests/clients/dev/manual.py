@@ -57,12 +57,12 @@ def node() -> None:
 
 def rust() -> None:
     # The test build has both libraries, and librdkafka would take minutes to compile again.
-    built = Path(os.environ["CARGO_TARGET_DIR"], "ci/deps")
-    flags = ["--edition=2024", "--test", "-Dwarnings", f"-Ldependency={built}"]
+    built = Path(os.environ["CARGO_TARGET_DIR"], "ci/build")
+    flags = ["--edition=2024", "--test", "-Dwarnings"]
+    flags += [f"-Ldependency={folder}" for folder in built.glob("*/*/out")]
     for name in ("rdkafka", "serde_json"):
-        flags.append(
-            f"--extern={name}={max(built.glob(f'lib{name}-*.rlib'), key=os.path.getmtime)}"
-        )
+        newest = max(built.glob(f"{name}/*/out/*.rlib"), key=os.path.getmtime)
+        flags.append(f"--extern={name}={newest}")
     expect("", "rustc", *flags, extract("orders.rs"))
     expect("1 passed", "./orders")
 

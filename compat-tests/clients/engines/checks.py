@@ -22,7 +22,7 @@ class Report:
         self.checks += 1
         try:
             yield
-        except (KeyboardInterrupt, SystemExit):
+        except KeyboardInterrupt, SystemExit:
             raise
         except BaseException as error:  # noqa: BLE001 (a panic in polars is not an Exception)
             self.failures += 1

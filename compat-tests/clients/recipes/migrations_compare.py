@@ -41,7 +41,7 @@ def source_rows(database: Postgres, table: Table) -> list[Row]:
 def cell(scalar: Any) -> object:
     try:
         return scalar.as_py()
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         return f"{scalar.type} {scalar.value}"
 
 

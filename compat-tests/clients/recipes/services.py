@@ -12,9 +12,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
-T = TypeVar("T")
 TIME_LIMIT_S = 300
 PORTS = iter(random.sample(range(10000, 30000), 1000))
 
@@ -27,7 +26,7 @@ def free_port() -> int:
     raise OSError("no port is free")
 
 
-def until(what: str, attempt: Callable[[], T | None]) -> T:
+def until[T](what: str, attempt: Callable[[], T | None]) -> T:
     """The first true result. A server that does not answer yet is asked again."""
     deadline = time.monotonic() + TIME_LIMIT_S
     failure = None

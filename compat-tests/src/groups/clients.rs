@@ -3,7 +3,7 @@
 use super::scenarios::GroupScenario::{self, *};
 use crate::jvm;
 use ottla_testkit::needs::{
-    GO_CLIENTS, JAVA, JAVA_2_8, KCAT, NODE_20, NODE_CLIENTS, Need, PYTHON_CLIENTS,
+    GO_CLIENTS, JAVA, JAVA_2_8, KCAT, NODE, NODE_CLIENTS, Need, PYTHON_CLIENTS,
 };
 use ottla_testkit::process::{cache, root};
 use std::collections::BTreeMap;
@@ -101,7 +101,7 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
     },
     GroupClient {
         name: "confluent-kafka",
-        title: "confluent-kafka for Python 2.16.1 (librdkafka 2.16)",
+        title: "confluent-kafka for Python 2.16.2 (librdkafka 2.16)",
         how: "from PyPI; `compat-tests/clients/confluent_group.py`",
         needs: &[PYTHON_CLIENTS],
         command: |options| python("confluent_group.py", options),
@@ -109,7 +109,7 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
     },
     GroupClient {
         name: "confluent-consumer",
-        title: "confluent-kafka for Python 2.16.1, `group.protocol=consumer`",
+        title: "confluent-kafka for Python 2.16.2, `group.protocol=consumer`",
         how: "the same program with the new protocol",
         needs: &[PYTHON_CLIENTS],
         command: |options| python("confluent_group.py", options),
@@ -144,7 +144,7 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
     },
     GroupClient {
         name: "kafka-python",
-        title: "kafka-python 3.0.12",
+        title: "kafka-python 3.0.13",
         how: "from PyPI; `compat-tests/clients/kafka_python_group.py`. A static group leader \
               that returns may join twice, which causes a rebalance, so only the return of a \
               follower is checked for none. It refuses to \
@@ -167,7 +167,7 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
     },
     GroupClient {
         name: "aiokafka",
-        title: "aiokafka 0.14.0",
+        title: "aiokafka 0.15.0",
         how: "from PyPI; `compat-tests/clients/aiokafka_group.py`",
         scenarios: EAGER,
         needs: &[PYTHON_CLIENTS],
@@ -190,24 +190,24 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
     },
     GroupClient {
         name: "platformatic",
-        title: "@platformatic/kafka 1.35.0",
+        title: "@platformatic/kafka 2.20.0",
         how: "from npm; `compat-tests/clients/platformatic_group.mjs`. In a \
               rebalance it may read again what was committed, with Apache Kafka, too; that nothing \
               is lost is checked",
         scenarios: &[
             Start, Resume, SeekTime, Rebalance, Static, Killed, Deleted, View,
         ],
-        needs: &[NODE_CLIENTS, NODE_20],
+        needs: &[NODE_CLIENTS, NODE],
         command: |options| node("platformatic_group.mjs", options),
         strict: false,
         ..USUAL
     },
     GroupClient {
         name: "platformatic-consumer",
-        title: "@platformatic/kafka 1.35.0, `groupProtocol: 'consumer'`",
+        title: "@platformatic/kafka 2.20.0, `groupProtocol: 'consumer'`",
         how: "the same program with the new protocol",
         scenarios: &[Start, Resume, SeekTime, Rebalance, Killed, Deleted, View],
-        needs: &[NODE_CLIENTS, NODE_20],
+        needs: &[NODE_CLIENTS, NODE],
         command: |options| node("platformatic_group.mjs", options),
         options: NEW_PROTOCOL,
         strict: false,
@@ -215,7 +215,7 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
     },
     GroupClient {
         name: "franz-go",
-        title: "franz-go 1.22.3",
+        title: "franz-go 1.22.6",
         how: "a Go module; `compat-tests/clients/go/franz/main.go`",
         needs: &[GO_CLIENTS],
         command: |options| program(&go_program("franz"), options),
@@ -226,7 +226,7 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
     },
     GroupClient {
         name: "franz-go-consumer",
-        title: "franz-go 1.22.3, `ServerSideBalancer`",
+        title: "franz-go 1.22.6, `ServerSideBalancer`",
         how: "the same program with the new protocol; as a static member it does not release its \
               instance id when it closes",
         scenarios: &[
@@ -248,7 +248,7 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
     },
     GroupClient {
         name: "sarama",
-        title: "sarama 1.61.1",
+        title: "sarama 1.63.0",
         how: "a Go module; `compat-tests/clients/go/sarama/main.go`",
         scenarios: EAGER,
         needs: &[GO_CLIENTS],
@@ -293,11 +293,8 @@ fn program(path: &Path, options: &Options<'_>) -> Command {
 
 /// Returns the path of the member program that cargo builds with the tests.
 fn rust_program() -> PathBuf {
-    let test = std::env::current_exe().unwrap_or_default();
-    let profile = test.parent().and_then(Path::parent);
-    profile
-        .unwrap_or_else(|| Path::new("."))
-        .join("rdkafka_member")
+    let folder = ottla_testkit::broker::profile_folder();
+    folder.unwrap_or_default().join("rdkafka_member")
 }
 
 fn script(name: &str) -> PathBuf {

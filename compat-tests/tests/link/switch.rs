@@ -1,7 +1,7 @@
 //! Tests promotions behind a fence and of some topics, the watch of the source, and the return.
 
 use rand::rngs::StdRng;
-use rand::{RngCore as _, SeedableRng as _};
+use rand::{Rng as _, SeedableRng as _};
 use rdkafka::{Offset, TopicPartitionList};
 
 use super::*;

@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_protocol::types::BrokerId;
-use rand::Rng;
+use rand::{Rng, RngExt};
 
 use crate::decide::{Fitness, Unfitness, Work};
 

@@ -13,7 +13,7 @@
 //! begins after a small random gap, so that it is unlikely to repeat a block of the lost history.
 
 use ottla_protocol::types::{BrokerId, ProducerId};
-use rand::Rng;
+use rand::{Rng, RngExt};
 
 use crate::command::{
     AllocateProducerIdsError, BrokerNotRegistered, CommandReply, ProducerIdBlock,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ottla_protocol::topic_name;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, TopicId};
-use rand::Rng;
+use rand::{Rng, RngExt};
 
 use crate::command::{
     AssignmentError, CommandReply, CreateTopicError, CreateTopics, CreatedTopic, DeleteTopicError,

@@ -386,7 +386,7 @@ mod tests {
         let chars = legal.split("").filter(|char| !char.is_empty());
         let chars: String = chars.filter(matches).collect();
         let chars = chars.replace(&upper, "A-Z").replace(LOWER, "a-z");
-        let chars = Some(format!("[{chars}]")).filter(|_| !chars.is_empty());
+        let chars = (!chars.is_empty()).then(|| format!("[{chars}]"));
         let words = words.iter().copied().filter(matches).map(str::to_owned);
         let all: Vec<String> = chars.into_iter().chain(words).collect();
         match all.is_empty() {

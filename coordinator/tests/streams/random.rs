@@ -45,7 +45,7 @@ impl Client {
         request.owned = Some(self.running.clone());
         if epoch == 0 {
             request = join_with(&self.id(), topology());
-            request.endpoint = Some(Endpoint::default()).filter(|_| self.life.is_multiple_of(2));
+            request.endpoint = self.life.is_multiple_of(2).then(Endpoint::default);
         }
         request.instance_id = self.is_static().then(|| self.name.to_owned());
         request

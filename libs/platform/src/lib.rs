@@ -12,8 +12,8 @@ mod wait;
 
 use std::time::{Duration, Instant, SystemTime};
 
+use rand::Rng as _;
 use rand::rngs::StdRng;
-use rand::{RngCore as _, SeedableRng as _};
 
 pub use simulated::{Entered, SimulatedSocket, SimulatedThread, connect_simulated, enter};
 pub use thread::{Scope, ScopedThread, scope, spawn};
@@ -41,7 +41,7 @@ pub fn random_bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     match simulated::current() {
         Some(thread) => thread.fill_random(&mut bytes),
-        None => StdRng::from_os_rng().fill_bytes(&mut bytes),
+        None => rand::make_rng::<StdRng>().fill_bytes(&mut bytes),
     }
     bytes
 }

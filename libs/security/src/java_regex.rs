@@ -127,7 +127,7 @@ fn class_of(property: &str) -> Option<&'static str> {
 
 /// Expands the group references in `replacement` as Java does. In Java `$1x` is group 1 followed by
 /// a letter, whereas the `regex` crate would look for a group named `1x`.
-fn filled(replacement: &str, groups: &fancy_regex::Captures<'_>) -> String {
+fn filled(replacement: &str, groups: &fancy_regex::Captures<'_, str>) -> String {
     let mut name = String::new();
     let mut letters = replacement.chars();
     while let Some(letter) = letters.next() {
@@ -145,7 +145,10 @@ fn filled(replacement: &str, groups: &fancy_regex::Captures<'_>) -> String {
 
 /// Parses the group reference at the start of `text`. Returns the group's text and the remaining
 /// input.
-fn group_at<'a>(text: &'a str, groups: &fancy_regex::Captures<'a>) -> Option<(&'a str, &'a str)> {
+fn group_at<'a>(
+    text: &'a str,
+    groups: &fancy_regex::Captures<'a, str>,
+) -> Option<(&'a str, &'a str)> {
     let numbered = |digits| {
         let (number, rest) = text.split_at_checked(digits)?;
         let number = number.parse().ok().filter(|at| *at < groups.len())?;

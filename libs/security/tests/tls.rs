@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ottla_security::tls::{MappingRules, Settings, subject};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::pem::PemObject;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -120,12 +120,7 @@ fn any_rule_is_refused_or_leaves_the_rest_to_default() {
         .collect();
     let (mut chance, mut understood) = (StdRng::seed_from_u64(1), 0);
     for _ in 0..1000 {
-        let mut text = |count| {
-            pieces
-                .choose_multiple(&mut chance, count)
-                .copied()
-                .collect()
-        };
+        let mut text = |count| pieces.sample(&mut chance, count).copied().collect();
         let (pattern, replacement): (String, String) = (text(3), text(4));
         if let Ok(rules) = MappingRules::parse(&format!("RULE:{pattern}/{replacement}/,DEFAULT")) {
             assert!(rules.user("CN=ä").is_some());

@@ -1,7 +1,5 @@
 """Starts `ottla dev`, and calls its routes for faults. This module does not need pytest."""
 
-from __future__ import annotations
-
 import http.client
 import importlib.metadata
 import json
@@ -13,7 +11,7 @@ import warnings
 from collections.abc import Mapping
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Self
 from urllib.parse import quote, urlsplit
 
 # This exceeds the time that `ottla dev` gives a broker to start or stop.
@@ -116,7 +114,7 @@ class Cluster:
             for it in addresses["brokers"]
         ]
 
-    def __enter__(self) -> Cluster:  # noqa: PYI034 (typing.Self needs Python 3.11)
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -1,7 +1,5 @@
 """The fixtures `ottla_broker` and `ottla_cluster`, and the marker that configures them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -69,7 +69,7 @@ pub(super) const FACTS: &[ApiFacts] = &[
     ApiFacts { key: 60, name: "DescribeCluster", min: 0, max: 2, flexible_from: 0 },
     ApiFacts { key: 61, name: "DescribeProducers", min: 0, max: 0, flexible_from: 0 },
     ApiFacts { key: 62, name: "BrokerRegistration", min: 0, max: 4, flexible_from: 0 },
-    ApiFacts { key: 63, name: "BrokerHeartbeat", min: 0, max: 1, flexible_from: 0 },
+    ApiFacts { key: 63, name: "BrokerHeartbeat", min: 0, max: 2, flexible_from: 0 },
     ApiFacts { key: 64, name: "UnregisterBroker", min: 0, max: 0, flexible_from: 0 },
     ApiFacts { key: 65, name: "DescribeTransactions", min: 0, max: 0, flexible_from: 0 },
     ApiFacts { key: 66, name: "ListTransactions", min: 0, max: 2, flexible_from: 0 },

@@ -3172,12 +3172,13 @@ mod broker_heartbeat_request {
     use super::*;
 
     const BROKER_HEARTBEAT_REQUEST: &[Field] = &[
-        field(0, 1, Fixed(4)), // BrokerId
-        field(0, 1, Fixed(8)), // BrokerEpoch
-        field(0, 1, Fixed(8)), // CurrentMetadataOffset
-        field(0, 1, Fixed(1)), // WantFence
-        field(0, 1, Fixed(1)), // WantShutDown
-        field(1, 1, array::<Uuid>(16, OfFixed(16))).tag(0), // OfflineLogDirs
+        field(0, 2, Fixed(4)), // BrokerId
+        field(0, 2, Fixed(8)), // BrokerEpoch
+        field(0, 2, Fixed(8)), // CurrentMetadataOffset
+        field(0, 2, Fixed(1)), // WantFence
+        field(0, 2, Fixed(1)), // WantShutDown
+        field(1, 2, array::<Uuid>(16, OfFixed(16))).tag(0), // OfflineLogDirs
+        field(2, 2, array::<Uuid>(16, OfFixed(16))).nullable(2, 2).tag(1), // CordonedLogDirs
     ];
 
     pub(super) const MESSAGE: Message = message(63, 0, BROKER_HEARTBEAT_REQUEST);
@@ -3188,11 +3189,11 @@ mod broker_heartbeat_response {
     use super::*;
 
     const BROKER_HEARTBEAT_RESPONSE: &[Field] = &[
-        field(0, 1, Fixed(4)), // ThrottleTimeMs
-        field(0, 1, Fixed(2)), // ErrorCode
-        field(0, 1, Fixed(1)), // IsCaughtUp
-        field(0, 1, Fixed(1)), // IsFenced
-        field(0, 1, Fixed(1)), // ShouldShutDown
+        field(0, 2, Fixed(4)), // ThrottleTimeMs
+        field(0, 2, Fixed(2)), // ErrorCode
+        field(0, 2, Fixed(1)), // IsCaughtUp
+        field(0, 2, Fixed(1)), // IsFenced
+        field(0, 2, Fixed(1)), // ShouldShutDown
     ];
 
     pub(super) const MESSAGE: Message = message(63, 0, BROKER_HEARTBEAT_RESPONSE);

@@ -166,7 +166,7 @@ fn what_kafka_writes_is_read_field_by_field_and_written_again() {
                     .count();
                 assert_eq!(right, golden.values, "{what}: {debug}");
             }
-            let again = message.encode_body(golden.key, golden.version).expect(what);
+            let again = message.encode_body(golden.version).expect(what);
             assert_eq!(again, golden.body, "{what}");
             checked += 1;
         }

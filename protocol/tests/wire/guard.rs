@@ -11,7 +11,7 @@ use ottla_protocol::DecodeError;
 use ottla_protocol::api::{self, ApiFacts};
 use ottla_protocol::guard::{Budget, Cost, measure_request, measure_response, sample};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::allocation::allocated;
 use crate::any::{AnyMessage, decode_any_request, decode_any_response};
@@ -101,7 +101,7 @@ fn well_formed_messages_are_accepted_decoded_and_survive_encoding() {
             let what = format!("{side:?} {} {version}", facts.name);
             assert!(hold(side, facts, version, &body), "{what}: {body:02x?}");
             let message = side.decode(facts.key, version, body).unwrap();
-            let again = message.encode_body(facts.key, version).expect(&what);
+            let again = message.encode_body(version).expect(&what);
             assert!(hold(side, facts, version, &again), "{what}: {again:02x?}");
             let decoded = side.decode(facts.key, version, again).unwrap();
             assert_eq!(format!("{message:?}"), format!("{decoded:?}"), "{what}");

@@ -13,7 +13,7 @@ use ottla_protocol::messages::{MetadataRequest, decode_request};
 use ottla_protocol::metadata_view::MetadataView;
 use ottla_protocol::produce_view::ProduceView;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::allocation::allocated;
 use crate::golden::{self, hex, lines_of};
@@ -185,7 +185,7 @@ fn mutations_of_every_served_request_hold() {
     let seconds: f64 = seconds.map_or(SECONDS, |text| text.parse().expect("a number"));
     // A normal test run is deterministic. A longer fuzzing run uses a random seed.
     let seed = match seconds > SECONDS {
-        true => StdRng::from_os_rng().random(),
+        true => rand::make_rng::<StdRng>().random(),
         false => 0,
     };
     println!("seed {seed}");

@@ -49,7 +49,7 @@ use ottla_service::Board;
 use ottla_storage::archive::index;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 pub use error::TierError;
 pub use loader::ReadTask;

@@ -13,7 +13,7 @@ use ottla_protocol::types::BrokerId;
 use ottla_replica::clock::Clock;
 use ottla_storage::layout::lacks_identity;
 use parking_lot::Mutex;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use super::{StartError, Storage};

@@ -16,7 +16,7 @@ use ottla_state::{At, Cut, StateError};
 use ottla_storage::log::{AppendTimeMetadata, Marker, Span, WindowBound};
 use ottla_store::Store;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tempfile::TempDir;
 
 const CREATED_MS: i64 = 1_800_000_000_000;

@@ -279,7 +279,7 @@ mod tests {
         let mut random = rand::rngs::StdRng::seed_from_u64(1);
         let mut accepted = 0;
         for length in (0..5).cycle().take(4_000) {
-            let text = Vec::from_iter(fields.choose_multiple(&mut random, length).copied());
+            let text = Vec::from_iter(fields.sample(&mut random, length).copied());
             if let Ok(rule) = checked(&text.join(",")) {
                 let again: Rule = serde_json::from_value(serde_json::json!(rule)).unwrap();
                 assert_eq!(format!("{again:?}"), format!("{rule:?}"));

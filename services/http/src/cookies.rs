@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 use axum::http::{HeaderMap, header};
 use ottla_security::{Principal, Secret};
 use parking_lot::Mutex;
-use rand::SeedableRng as _;
 use rand::distr::{Alphanumeric, SampleString as _};
 use rand::rngs::StdRng;
 
@@ -80,7 +79,7 @@ impl Cookies {
 
     /// Begins a session, and returns the value of the `Set-Cookie` header.
     pub(crate) fn begin(&self, login: Arc<Login>, is_https: bool, now: Instant) -> String {
-        let token = Alphanumeric.sample_string(&mut StdRng::from_os_rng(), TOKEN_LETTERS);
+        let token = Alphanumeric.sample_string(&mut rand::make_rng::<StdRng>(), TOKEN_LETTERS);
         let mut sessions = self.sessions.lock();
         sessions.retain(|_, one| now < one.began + LIFETIME);
         let is_own = |one: &Session| one.login.user.principal == login.user.principal;

@@ -6,7 +6,7 @@ use boon::{ErrorKind, ValidationError};
 use ottla_schema::{Format, Referenced, Schema};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 const DRAFTS: [&str; 3] = [

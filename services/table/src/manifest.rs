@@ -440,7 +440,7 @@ mod tests {
     use ottla_rows::{Columns, position_deletes};
     use ottla_state::Offsets;
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

@@ -22,7 +22,7 @@ use ottla_testkit::broker::Broker;
 use ottla_testkit::tier::quick_or_long;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tempfile::TempDir;
 
 use crate::reader::{self, Replay};

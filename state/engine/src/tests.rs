@@ -12,7 +12,7 @@ use ottla_state::{At, Cut, Digest, Refusal, StateError};
 use ottla_storage::disk::memory::Crash;
 use ottla_storage::disk::{Disk, read_file};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use world::{TOPIC, Transaction, World};
 

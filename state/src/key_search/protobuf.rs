@@ -59,7 +59,7 @@ pub(super) fn normalized(mut bytes: &[u8], depth: usize) -> Option<Value<'_>> {
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
 

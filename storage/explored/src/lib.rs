@@ -304,13 +304,13 @@ macro_rules! atomic {
                 either!(&self.0, atomic => atomic.compare_exchange(current, new, success, failure))
             }
 
-            pub fn fetch_update(
+            pub fn try_update(
                 &self,
                 set: Ordering,
                 fetch: Ordering,
                 f: impl FnMut($value) -> Option<$value>,
             ) -> Result<$value, $value> {
-                either!(&self.0, atomic => atomic.fetch_update(set, fetch, f))
+                either!(&self.0, atomic => atomic.try_update(set, fetch, f))
             }
         }
 

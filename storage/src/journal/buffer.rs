@@ -48,7 +48,7 @@ impl BufferBudget {
             FlushTiming::Never => return false,
         };
         let with = |used: usize| used.checked_add(bytes).filter(|all| *all <= limit_bytes);
-        self.used_bytes.fetch_update(Relaxed, Relaxed, with).is_ok()
+        self.used_bytes.try_update(Relaxed, Relaxed, with).is_ok()
     }
 }
 

@@ -64,7 +64,7 @@ impl TailBudget {
 
     fn reserve(&self, bytes: usize) -> bool {
         self.used_bytes
-            .fetch_update(Relaxed, Relaxed, |used| {
+            .try_update(Relaxed, Relaxed, |used| {
                 let total = used.checked_add(bytes)?;
                 (total <= self.limit_bytes).then_some(total)
             })

@@ -9,7 +9,7 @@ use ottla_storage::disk::memory::Crash;
 use ottla_storage::disk::{Disk, MemoryDisk};
 use ottla_storage::log::{Log, LogConfig, OpenLog, Resident};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::world::{DIR, World};
 

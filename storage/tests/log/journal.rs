@@ -12,7 +12,7 @@ use ottla_storage::journal::{self, ALL_SEGMENTS, FILES, Journal, Replayed};
 use ottla_storage::layout::FORMAT_STAMP;
 use ottla_storage::log::{AppendAt, FlushWork, Log, LogConfig, OpenLog, Origin};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use uuid::Uuid;
 
 use super::journaling::{Journaling, SIZES_BYTES};

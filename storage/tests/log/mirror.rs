@@ -12,7 +12,7 @@ use ottla_storage::log::{
     AppendAt, AppendTimeMetadata, BatchRange, Log, LogConfig, Marker, OpenLog, Origin, Span,
 };
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 const MIRROR: LeaderEpoch = LeaderEpoch::FIRST_OF_MIRROR;
 /// Only the last offset of a batch here is out of range for the previous segment.

@@ -4,7 +4,7 @@
 
 use ottla_protocol::types::Offset;
 use ottla_storage::log::Retention;
-use rand::Rng;
+use rand::RngExt;
 
 use super::seeds::{any_crash, seeds};
 use super::world::{World, bytes_of};

@@ -35,7 +35,7 @@ use ottla_storage::log::{
 use ottla_testkit::wait::{SetOnDrop, pace};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 const READERS: u64 = 3;
 /// Large enough for many reads to be memory-mapped.

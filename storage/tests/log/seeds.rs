@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use ottla_storage::disk::memory::Crash;
 use ottla_storage::disk::{Disk, MemoryDisk};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 /// `SEED=n` sets the first history, and `SEEDS=n` the number of histories. The recipe `just model`

@@ -11,7 +11,7 @@ use ottla_storage::log::{
     RecoveryReport, Retention,
 };
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use uuid::Uuid;
 
 use super::journaling::Journaling;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::{self as api, StrBytes};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use crate::link::Link;

@@ -18,7 +18,7 @@ use ottla_replica::clock::Clock as _;
 use parking_lot::{Condvar, Mutex};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
-use rand::{RngCore as _, SeedableRng as _};
+use rand::{Rng as _, SeedableRng as _};
 
 use crate::clock::SimClock;
 pub(crate) use sockets::{Endpoint, Routes, Sockets};

@@ -59,7 +59,7 @@ use ottla_storage::disk::MemoryDisk;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::clock::SimClock;
 use crate::consumer::Consumer;
@@ -360,7 +360,7 @@ impl World {
             self.machines.iter_mut().for_each(|it| it.is_old = false);
         }
         let faults_end = self.clock.elapsed() + FAULT_PHASE;
-        let mut leftovers = Leftovers::new(self);
+        let mut leftovers = Leftovers::new(self, seed);
         while self.clock.elapsed() < faults_end {
             self.inject_faults();
             self.operate();

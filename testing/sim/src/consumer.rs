@@ -11,7 +11,7 @@ use ottla_protocol::batch::RecordBatchView;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::{self as api, StrBytes};
 use ottla_protocol::record::{RecordLimits, Records};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use crate::link::Link;

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use uuid::Uuid;
 

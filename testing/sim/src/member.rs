@@ -9,7 +9,7 @@ use bytes::Bytes;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::{self as api, StrBytes};
 use ottla_protocol::types::LeaderEpoch;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use crate::group_model::{GroupModel, Key};
@@ -297,7 +297,7 @@ impl Member {
 
     fn found(&mut self, frame: Bytes) -> Result<i32, Violation> {
         let (id, reply) = decode::<api::FindCoordinatorResponse>(frame, FIND_VERSION)?;
-        self.coordinator = Some(reply.node_id.0).filter(|_| reply.error_code == 0);
+        self.coordinator = (reply.error_code == 0).then_some(reply.node_id.0);
         match ErrorCode(reply.error_code) {
             ErrorCode::NONE if self.standalone => {
                 let partitions = (0..PARTITIONS).collect();

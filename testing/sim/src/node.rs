@@ -15,7 +15,7 @@ use ottla_broker::cluster::controller_driver::ControllerDriver;
 use ottla_replica::flusher::{Lane, Round};
 use ottla_replica::recovery::Recovery;
 use ottla_replica::shutdown;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 pub(crate) struct Node {

@@ -13,7 +13,7 @@ use ottla_protocol::batch::{BatchBuilder, Compression};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::{self as api, StrBytes};
 use ottla_protocol::types::ProducerId;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use crate::clock::WALL_BASE_MS;

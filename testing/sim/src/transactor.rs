@@ -15,7 +15,7 @@ use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::{self as api, Request, Response, StrBytes};
 use ottla_protocol::types::ProducerId;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use crate::clock::WALL_BASE_MS;

@@ -40,10 +40,15 @@ pub fn ottla_binary() -> Result<PathBuf> {
     built.clone().map_err(anyhow::Error::msg)
 }
 
-fn build_ottla() -> Result<PathBuf> {
-    // The test binary is in target/PROFILE/deps/, and `ottla` is in target/PROFILE/.
+/// Returns `target/PROFILE` for the running test. Cargo puts the programs there.
+pub fn profile_folder() -> Result<PathBuf> {
     let test = std::env::current_exe()?;
-    let folder = test.ancestors().nth(2).context("the test has a folder")?;
+    let folder = test.ancestors().find(|it| it.join(".cargo-lock").exists());
+    Ok(folder.context("the test is not in Cargo's folder")?.into())
+}
+
+fn build_ottla() -> Result<PathBuf> {
+    let folder = profile_folder()?;
     let mut build = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     build.arg("build-ottla").current_dir(root());
     if let Some(profile) = folder.file_name().filter(|name| *name != "debug") {

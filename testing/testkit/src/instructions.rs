@@ -13,7 +13,7 @@ pub fn at_most(millions: u64, work: impl FnOnce()) {
         return work();
     }
     let binary = std::env::current_exe().expect("the test has a binary");
-    if binary.parent().is_some_and(|it| it.ends_with("debug/deps")) {
+    if crate::broker::profile_folder().is_ok_and(|it| it.ends_with("debug")) {
         not_checked("instructions are counted only in optimised code (--profile ci)");
         return work();
     }

@@ -59,16 +59,15 @@ pub const NODE_CLIENTS: Need = Need {
     if_missing: "the Node clients are not installed (scripts/clients, with npm)",
     is_met: || is_installed("node") && is_cached("clients/node.installed"),
 };
-pub const NODE_20: Need = Need {
-    if_missing: "Node.js 20.19 or later is not installed",
+pub const NODE: Need = Need {
+    if_missing: "Node.js 26 or later is not installed",
     is_met: || {
-        let check = "const [major, minor] = process.versions.node.split('.').map(Number);
-                     process.exit(major * 100 + minor >= 2019 ? 0 : 1)";
+        let check = "process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)";
         succeeds("node", &["-e", check])
     },
 };
 pub const GO_CLIENTS: Need = Need {
-    if_missing: "the Go clients are not installed (scripts/clients, with Go 1.21 or later)",
+    if_missing: "the Go clients are not installed (scripts/clients, with Go 1.27)",
     is_met: || is_cached("clients/go.installed"),
 };
 pub const SCHEMATHESIS: Need = Need {
@@ -98,10 +97,10 @@ pub const PROMETHEUS: Need = Need {
     is_met: || is_cached("prometheus/usr/bin/promtool"),
 };
 pub const BROWSER: Need = Need {
-    if_missing: "Chromium, or Node.js 20 with npm, is not installed",
+    if_missing: "Chromium, or Node.js 26 with npm, is not installed",
     is_met: || {
         let has_chromium = is_installed("chromium") || std::env::var_os("CHROMIUM").is_some();
-        has_chromium && is_installed("npm") && (NODE_20.is_met)()
+        has_chromium && is_installed("npm") && (NODE.is_met)()
     },
 };
 pub const PROTO_IMPORTS: Need = Need {

@@ -1,7 +1,7 @@
 //! Ports for servers that a test starts later, or starts again on the same port.
 
 use anyhow::{Context as _, Result};
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, rngs::StdRng};
 use socket2::{Domain, Socket, Type};
 use std::collections::VecDeque;
 use std::net::UdpSocket;
@@ -35,7 +35,7 @@ pub fn free_ports(offsets: &[u16]) -> Result<u16> {
             .map(|offset| reserve(first + offset))
             .collect()
     };
-    let mut rng = StdRng::from_os_rng();
+    let mut rng = rand::make_rng::<StdRng>();
     let (first, reservations) = (0..1_000)
         .map(|_| rng.random_range(LOWEST..end))
         .find_map(|first| Some((first, reserve_all(first)?)))

@@ -9,7 +9,7 @@ use ottla_protocol::messages::{
     GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse, PushTelemetryRequest,
     PushTelemetryResponse, Request,
 };
-use rand::Rng;
+use rand::RngExt;
 use uuid::{Builder, Uuid};
 
 use crate::broker::Cluster;

@@ -17,7 +17,7 @@ use ottla_protocol::fetch_view::FetchRequest;
 use ottla_protocol::types::{BrokerId, Offset};
 use ottla_replica::isr_changes::handle_objection;
 use ottla_replica::partition::{Follower, Isolation, Progress};
-use rand::Rng;
+use rand::RngExt;
 
 use crate::handlers::records::hosted;
 use crate::handlers::wire::is_reachable;

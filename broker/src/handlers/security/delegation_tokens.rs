@@ -21,7 +21,7 @@ use ottla_protocol::messages::{
 use ottla_protocol::private_tags::AS_OWNER_TAG;
 use ottla_security::credential::{DelegationToken, token_hmac};
 use ottla_security::{Principal, Secret};
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::change::submit;
 use crate::broker::Cluster;

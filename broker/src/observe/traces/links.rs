@@ -50,7 +50,7 @@ fn parse(header: &[u8]) -> Option<SpanIds> {
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use clap::{Args, value_parser};
 use ottla_client::record::Record;
 use ottla_client::values::{config_value, duration};
+use rand::RngExt;
 use rand::distr::Alphanumeric;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
 
 use super::DURATION;
 use super::meter::{Meter, POLL_INTERVAL};
@@ -101,7 +101,7 @@ pub(super) struct Load<'a> {
 
 impl<'a> Load<'a> {
     pub(super) fn begin(args: &'a LoadArgs, rate: Option<u32>, header_key: Option<String>) -> Self {
-        let letters = StdRng::from_os_rng().sample_iter(Alphanumeric);
+        let letters = rand::make_rng::<StdRng>().sample_iter(Alphanumeric);
         let text = letters.take(TEXT_BYTES + args.size).collect();
         Self {
             args,
@@ -161,7 +161,7 @@ impl<'a> Load<'a> {
         let end = |first: u64| due.clamp(first, first + most);
         let (Ok(first) | Err(first)) = self
             .next
-            .fetch_update(Relaxed, Relaxed, |first| Some(end(first)));
+            .try_update(Relaxed, Relaxed, |first| Some(end(first)));
         first..end(first)
     }
 

@@ -18,8 +18,8 @@ use ottla_registry::bodies::Registered;
 use ottla_registry::encoder::Encoder;
 use ottla_state::At;
 use ottla_state::topic::ResolvedCut;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 use crate::fault::{Fault, Outcome};
@@ -181,7 +181,7 @@ impl Shop {
                 schema,
                 message: None,
             },
-            rng: StdRng::from_os_rng(),
+            rng: rand::make_rng::<StdRng>(),
             steps: 0,
         };
         shop.update_accounts(1..=ACCOUNT_COUNT, "sign-up", |_| {})?;

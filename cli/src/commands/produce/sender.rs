@@ -11,8 +11,8 @@ use ottla_client::producer::{
 };
 use ottla_client::record::{OVERHEAD_BYTES, Record};
 use ottla_protocol::error::ErrorCode;
+use rand::RngExt;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
 
 use super::tally::Tally;
 use super::{Acks, Codec, Partitioner};
@@ -142,7 +142,7 @@ impl Sender {
                 .min(BATCH_SIZE_BYTES),
             limit_bytes,
             pending: BTreeMap::new(),
-            sticky_partition: StdRng::from_os_rng().random_range(0..partition_count),
+            sticky_partition: rand::make_rng::<StdRng>().random_range(0..partition_count),
             unavailable: BTreeSet::new(),
             is_rerouting: false,
             written: BTreeMap::new(),

@@ -15,8 +15,8 @@ use ottla_controller::raft::{write_bootstrap, write_initial_controllers};
 use ottla_protocol::types::BrokerId;
 use ottla_storage::disk::Budget;
 use ottla_storage::layout::{self, DirectoryId, LayoutError, NewIds, OpenError, Wanted};
+use rand::RngExt;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
 
 use crate::commands::server::refused;
 use crate::fault::{Exit, Fault, Outcome};
@@ -67,7 +67,7 @@ pub(super) fn run(args: &StorageArgs) -> Outcome {
 }
 
 pub(in crate::commands) fn random_id() -> DirectoryId {
-    let mut bytes: [u8; 16] = StdRng::from_os_rng().random();
+    let mut bytes: [u8; 16] = rand::make_rng::<StdRng>().random();
     // The encoded id must not start with a dash, or it would be parsed as a flag.
     bytes[0] &= 0x7f;
     DirectoryId(uuid::Builder::from_random_bytes(bytes).into_uuid())

@@ -7,7 +7,6 @@ use clap::Args;
 use ottla_controller::raft::Recovery;
 use ottla_controller::{Controller, ControllerError};
 use ottla_storage::layout::{self, Owner};
-use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use super::directory::{Directory, disk_fault};
@@ -68,7 +67,7 @@ pub(crate) fn run(args: &RecoverQuorumArgs, output: OutputFormat) -> Outcome {
         return Ok(());
     }
     recovery
-        .execute(disk.clone(), &mut StdRng::from_os_rng())
+        .execute(disk.clone(), &mut rand::make_rng::<StdRng>())
         .map_err(disk_fault)?;
     notice!(
         "node {node} is now the only voter, and the former metadata is in {}. Start the node; \

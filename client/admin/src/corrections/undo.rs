@@ -269,8 +269,7 @@ impl Undo {
                     tally.add(&passes.plan(key, slot, *codec));
                 }
                 first = pass.next.clone();
-                only_pass =
-                    Some(pass).filter(|_| all.len() == 1 && key.is_empty() && first.is_none());
+                only_pass = (all.len() == 1 && key.is_empty() && first.is_none()).then_some(pass);
             }
             tally.add_topic(passes);
         }

@@ -1,7 +1,7 @@
 //! Tests of both notations of a filter.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 

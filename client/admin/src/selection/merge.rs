@@ -139,7 +139,7 @@ fn compact(json: &str) -> String {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     use serde_json::{Value, json};
 
     use super::*;

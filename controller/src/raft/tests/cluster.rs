@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use ottla_storage::disk::memory::Crash;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 

@@ -96,8 +96,8 @@ fn when_the_leader_is_known_to_have_ended_another_is_elected_at_once() {
         // Deliver the messages that the leader sent before it stopped.
         bus.step();
         let began = bus.now_ms;
-        for node in 0..3 {
-            if let Some(controller) = &mut bus.nodes[node].controller {
+        for node in &mut bus.nodes[..3] {
+            if let Some(controller) = &mut node.controller {
                 controller.peer_ended(BrokerId(leader as i32));
             }
         }

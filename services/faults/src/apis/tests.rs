@@ -1,7 +1,7 @@
 //! Answers random requests of every API and version with an error.
 
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use ottla_protocol::api::{facts, response_header_is_flexible};
 use ottla_protocol::guard::{Budget, check_response, sample};

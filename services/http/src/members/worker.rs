@@ -17,8 +17,8 @@ use ottla_client::record::Record;
 use ottla_client::share::{AcknowledgeType, Acknowledgement, FetchLimits, ShareConsumer};
 use ottla_protocol::error::ErrorCode;
 use ottla_registry::codec::Decoder;
+use rand::RngExt;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
 
 use super::Membership;
 use crate::problem::{Answer, Problem};
@@ -131,7 +131,7 @@ impl WorkerState {
             size_bytes: PORTION.size_bytes,
             wait,
         })?;
-        let fetch = StdRng::from_os_rng().random();
+        let fetch = rand::make_rng::<StdRng>().random();
         let until = began + self.lock_duration();
         for record in fetched {
             let partition = record.partition;

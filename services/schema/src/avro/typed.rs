@@ -98,7 +98,7 @@ impl Avro {
             Kind::Union(union) => {
                 let mut members = Vec::new();
                 let reads = union.branches.iter().map(|id| {
-                    let branch = Some(&self.types[*id]).filter(|_| !self.is_null(*id))?;
+                    let branch = (!self.is_null(*id)).then(|| &self.types[*id])?;
                     let (shape, read) = self.plan_type(*id, expansion);
                     let aliases = branch.aliases.iter();
                     members.push(Member {

@@ -9,7 +9,7 @@ use ottla_rows::{read_position_deletes, read_positions, row_hashes};
 use ottla_state::Offsets;
 use parquet::file::reader::{FileReader, SerializedFileReader};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 use crate::fixture::{Message, Registry, Table, hex, offsets_in, rows_of, value};

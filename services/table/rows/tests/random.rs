@@ -3,7 +3,7 @@
 use ottla_schema::Format;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Map, Value, json};
 
 use crate::fixture::{Table, framed, value};

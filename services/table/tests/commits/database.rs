@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use ottla_compat_tests::rust_client::{Record, value_record};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Map, Value, json};
 
 use super::PARTITIONS;

@@ -72,7 +72,7 @@ struct Last(i64, Option<Sum>, Option<Sum>);
 
 impl Last {
     fn new(offset: i64, digest: Digest) -> Last {
-        let whole = Some(digest.whole).filter(|_| digest.keys > 0);
+        let whole = (digest.keys > 0).then_some(digest.whole);
         let without_headers = Some(digest.without_headers).filter(|sum| *sum != digest.whole);
         Last(offset, whole, without_headers)
     }

@@ -8,7 +8,7 @@ use ottla_state::topic::{
 };
 use ottla_state::{At, Cut, StateError};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::world::{TOPIC, Transaction, World};
 use super::{all, assert_state};
@@ -164,7 +164,7 @@ fn every_answer_equals_a_plain_replay() {
             };
             assert_state(world, &one.cut);
             assert_keys(world, &one.cut, key(chance).as_bytes());
-            assert_committed(world, &one, &mut chance.clone());
+            assert_committed(world, &one, chance);
             assert_diff(world, &one, &other);
             for check in one.cut.verify(world).unwrap() {
                 assert!(matches!(check.verdict, CheckResult::Equal(_)), "{check:?}");

@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use ottla_protocol::batch::{BatchBuilder, RecordBatch, TimestampType};
 use ottla_protocol::types::{LeaderEpoch, ProducerId, TopicId};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 use crate::disk::memory::{Crash, InjectedError, Injection, Operation};

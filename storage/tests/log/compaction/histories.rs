@@ -3,7 +3,7 @@
 //! `just model 5000` runs millions of steps.
 
 use ottla_protocol::types::LeaderEpoch;
-use rand::Rng;
+use rand::RngExt;
 
 use super::world::{DELETE_RETENTION_MS, World};
 use crate::log::seeds::{any_crash, seeds};

@@ -13,7 +13,7 @@ use ottla_storage::log::{AppendAt, Log, LogConfig, OldFiles, Origin};
 use ottla_testkit::wait::{SetOnDrop, pace, until};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::checks::batches_of;
 use super::world::{DIR, Shared};

@@ -14,7 +14,7 @@ use ottla_storage::log::compact::{
 use ottla_storage::log::{AppendAt, Log, LogConfig, LogError, OldFiles, OpenLog, Origin};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use uuid::Uuid;
 
 use crate::log::journaling::Journaling;

@@ -22,7 +22,7 @@ use ottla_replica::task::Task as _;
 use ottla_state::query::{Answer, Reply, Request};
 use ottla_state::topic::ResolvedCut;
 use ottla_state::{At, Brokers, StateError, TopicLayout};
-use rand::Rng;
+use rand::RngExt;
 
 use super::machine::Machine;
 use super::requests::{answers, layout_of_any};

@@ -4,7 +4,7 @@
 use ottla_config::ListenerName;
 use ottla_coordinator::OFFSETS_TOPIC;
 use ottla_replica::clock::Clock as _;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{World, mix};

@@ -12,7 +12,7 @@ use ottla_protocol::types::{BrokerId, Offset};
 use ottla_replica::partition::Watermarks;
 use ottla_storage::disk::Disk as _;
 use ottla_storage::disk::memory::Crash;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::clients::Role;
 use super::operator::remove_folder;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ottla_storage::disk::memory::{Crash, InjectedError, Injection, MemoryDisk, Operation};
 use ottla_storage::layout;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom as _;
 

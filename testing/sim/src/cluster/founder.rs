@@ -10,7 +10,7 @@ use ottla_broker::cluster::controller_handle::ControllerHandle as _;
 use ottla_broker::cluster::peers::MembershipState;
 use ottla_controller::command::NodeChange;
 use ottla_controller::{Command, ControllerError};
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::machine::{Machine, Process};
 use super::network::{Payload, SimMessage};

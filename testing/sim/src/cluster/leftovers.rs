@@ -24,7 +24,7 @@ use ottla_storage::journal::{self, Record};
 use ottla_storage::layout::{self, SegmentFile};
 use ottla_storage::log::Log;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::faults::fault_interval;
 use super::machine::Machine;
@@ -82,8 +82,8 @@ fn replica(machine: &Machine) -> Option<Arc<Partition>> {
 }
 
 impl Leftovers {
-    pub(super) fn new(world: &World) -> Leftovers {
-        let mut rng = StdRng::seed_from_u64(world.rng.clone().random());
+    pub(super) fn new(world: &World, seed: u64) -> Leftovers {
+        let mut rng = StdRng::seed_from_u64(!seed);
         let (copies, recreations) = match world.defect {
             // The files have no identities before the feature level is finalised.
             _ if world.plan.operator_plan.upgrades > 0 => (0, 0),

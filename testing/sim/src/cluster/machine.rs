@@ -22,7 +22,7 @@ use ottla_storage::disk::memory::{Crash, MemoryDisk};
 use ottla_storage::image::MemoryStore;
 use ottla_storage::layout;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use uuid::Uuid;
 
 use super::Defect;

@@ -16,7 +16,7 @@ use ottla_controller::{Command, CommandReply};
 use ottla_protocol::types::{BrokerId, Offset};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::clock::SimClock;
 

@@ -8,7 +8,7 @@ use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::messages::metadata_request::MetadataRequestTopic;
 use ottla_protocol::messages::{CreateTopicsRequest, MetadataRequest, Request, Response};
 use ottla_protocol::types::BrokerId;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::World;
 use super::plain_producer::PlainProducer;

@@ -18,7 +18,7 @@ use ottla_protocol::types::BrokerId;
 use ottla_replica::log_dirs::LogDir;
 use ottla_replica::partition::Partition;
 use ottla_storage::disk::memory::Crash;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 
 use super::operator::remove_folder;

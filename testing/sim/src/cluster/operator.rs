@@ -15,7 +15,7 @@ use ottla_controller::record::ConfigResource;
 use ottla_protocol::types::BrokerId;
 use ottla_storage::disk::memory::{Crash, MemoryDisk};
 use ottla_storage::disk::{Disk, read_file};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 

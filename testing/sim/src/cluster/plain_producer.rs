@@ -9,7 +9,7 @@ use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::ProduceResponse;
 use ottla_replica::clock::Clock as _;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::{World, machine_of};
 use crate::clock::WALL_BASE_MS;

@@ -25,7 +25,7 @@ use ottla_protocol::messages as api;
 use ottla_protocol::messages::describe_share_group_offsets_request as describe;
 use ottla_replica::clock::Clock as _;
 use ottla_storage::disk::memory::Crash;
-use rand::Rng;
+use rand::RngExt;
 
 use super::machine::Machine;
 use super::operator::OperatorPlan;

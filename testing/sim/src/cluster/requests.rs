@@ -10,7 +10,7 @@ use ottla_replica::partition::{Isolation, Partition, ReadFrom};
 use ottla_state::query::{Answer, Request, Work};
 use ottla_state::{Refusal, StateError, TopicLayout};
 use ottla_storage::disk::RecordData;
-use rand::Rng;
+use rand::RngExt;
 
 use super::machine::Machine;
 use super::{World, machine_of};

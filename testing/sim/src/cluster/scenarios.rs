@@ -12,7 +12,7 @@ use ottla_protocol::types::BrokerId;
 use ottla_storage::checkpoint;
 use ottla_storage::disk::Disk as _;
 use ottla_storage::disk::memory::Crash;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::operator::{copy, remove_folder};
 use super::{Defect, World};

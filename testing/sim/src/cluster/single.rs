@@ -21,7 +21,7 @@ use ottla_replica::clock::Clock;
 use ottla_storage::disk::memory::{Crash, InjectedError, Injection, Operation};
 use ottla_storage::image::{MemoryStore, StateStore as _};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::machine::{Machine, Process};
 use super::mix;

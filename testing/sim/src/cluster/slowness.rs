@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use ottla_broker::cluster::controller_handle::ControllerHandle as _;
 use ottla_protocol::types::LeaderEpoch;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 
 use super::World;

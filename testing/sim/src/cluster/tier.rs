@@ -30,7 +30,7 @@ use ottla_replica::partition::Partition;
 use ottla_storage::disk::MemoryDisk;
 use ottla_store::fake::Fake;
 use ottla_tier::store::TierStore;
-use rand::Rng;
+use rand::RngExt;
 
 use super::machine::Machine;
 use super::states::Counts;

@@ -81,7 +81,7 @@ impl SimTxnSender {
             let is_twice = self.sent.is_multiple_of(TWICE_EVERY);
             if let Some((running, again)) = send(me, line, &other, defect) {
                 self.running.insert(line, running);
-                let again = Some(again).filter(|_| is_twice);
+                let again = is_twice.then_some(again);
                 let again = again.map(|link| (line, link, other.process, now + LATE));
                 self.abandoned.extend(again);
             }

@@ -14,7 +14,7 @@ use ottla_controller::command::{FeatureUpdate, FeatureUpdateMode};
 use ottla_controller::version::{Level, OTTLA_VERSION, Version};
 use ottla_protocol::types::BrokerId;
 use ottla_storage::disk::memory::Crash;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::machine::Machine;
 use super::network::Payload;

@@ -2,7 +2,7 @@
 //! response of a fetch that reads all partitions.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 

@@ -66,7 +66,7 @@ fn unknown_producer_adds_offsets(has_lease: bool) -> (Wire, i32) {
     wire.call(3, &FindCoordinatorRequest::default().with_key(text("g")));
     submit(&wire.world, register_follower(&wire.world));
     submit(&wire.world, create_replicated(TRANSACTIONS_TOPIC, 1));
-    let lease_end = Some(wire.now).filter(|_| !has_lease);
+    let lease_end = (!has_lease).then_some(wire.now);
     wire.world.replicas.lease.lasts_until(lease_end);
     let request = AddOffsetsToTxnRequest::default()
         .with_transactional_id(TransactionalId(text("tx")))

@@ -391,7 +391,7 @@ impl Failing {
     fn fails(&self) -> Result<(), ImageError> {
         let left = self
             .failures
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
                 left.checked_sub(1)
             });
         match left {

@@ -7,8 +7,8 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use ottla_controller::record::{MetadataRecord, SecurityRecord};
 use ottla_security::Secret;
 use ottla_security::credential::{ITERATIONS, ScramCredential, ScramMechanism};
+use rand::RngExt as _;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
 
 use crate::fault::{Fault, Outcome};
 
@@ -74,7 +74,8 @@ fn credential(mechanism: ScramMechanism, fields: &Fields<'_>) -> Outcome<ScramCr
         bytes("salt")?,
     ) {
         (Some(password), _, salt) if !password.is_empty() => {
-            let salt = salt.unwrap_or_else(|| StdRng::from_os_rng().random::<[u8; 24]>().into());
+            let salt =
+                salt.unwrap_or_else(|| rand::make_rng::<StdRng>().random::<[u8; 24]>().into());
             let password = Secret::new(*password);
             Ok(ScramCredential::new(
                 mechanism, &password, &salt, iterations,

@@ -205,7 +205,7 @@ fn is_stale(steps: &[Step<'_>], sums: &[FieldPath]) -> bool {
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
 

@@ -9,7 +9,7 @@ use ottla_protocol::types::Offset;
 use ottla_state::topic::Entry;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 use super::history::{self, Role, UNDONE_HEADER, Write};

@@ -3,7 +3,7 @@
 use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::types::{LeaderEpoch, TopicId};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::super::writers_file::PAGE_BYTES;
 use super::*;

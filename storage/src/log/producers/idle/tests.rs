@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use ottla_protocol::batch::{BatchBuilder, RecordBatch};
 use ottla_protocol::types::TopicId;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::*;
 use crate::disk::memory::Crash;

@@ -9,7 +9,7 @@ use ottla_protocol::types::Offset;
 use ottla_replica::clock::Clock as _;
 use ottla_replica::partition::Partition;
 use ottla_storage::log::ended_transaction;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{PARTITIONS_MAX, THINK_MS, World};

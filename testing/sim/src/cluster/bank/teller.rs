@@ -10,7 +10,7 @@ use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use ottla_protocol::messages::{self as api, StrBytes};
 use ottla_protocol::types::{BrokerId, ProducerId};
 use ottla_replica::clock::Clock as _;
-use rand::Rng;
+use rand::RngExt;
 
 use super::World;
 use super::books::{Books, Transfer};

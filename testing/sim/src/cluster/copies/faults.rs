@@ -7,7 +7,7 @@ use std::time::Duration;
 use ottla_protocol::types::BrokerId;
 use ottla_storage::disk::memory::Crash;
 use ottla_store::fake::{Fault, Faults};
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::operator::Operator;
 use super::oracle::Side;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use ottla_config::Config;
 use ottla_storage::disk::memory::Crash;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::host::CopyHost;
 use super::operator::Operator;

@@ -22,7 +22,7 @@ use ottla_client::topics;
 use ottla_platform::{now, sleep};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::host::client_options;
 use super::oracle::{Archive, Finding, Side, TableKind, Topic, Verdict};

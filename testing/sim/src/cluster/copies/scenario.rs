@@ -3,7 +3,7 @@
 //! Every fourth seed is exact: nothing in it excuses a loss. Each of the other three has one of the
 //! rarer features for certain, so that a few seeds meet them all.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use super::avoided;

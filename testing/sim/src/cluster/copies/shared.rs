@@ -9,7 +9,7 @@ use ottla_replica::clock::Clock as _;
 use ottla_store::fake::{Fake, Objects};
 use ottla_store::{Operation, Request};
 use parking_lot::Mutex;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use super::defects;

@@ -11,7 +11,7 @@ use ottla_controller::MetadataImage;
 use ottla_controller::image::TopicImage;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, TopicId};
 use ottla_storage::disk::memory::Crash;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::host::CopyHost;
 use super::oracle::{Place, Side};

@@ -24,7 +24,7 @@ use ottla_registry::codec::Decoder;
 use ottla_state::At;
 use ottla_storage::disk::memory::Crash;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::host::client_options;
 use super::oracle::Side;

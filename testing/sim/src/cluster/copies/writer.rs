@@ -10,7 +10,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::messages::{self as api, StrBytes};
 use ottla_protocol::types::{BrokerId, ProducerId};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use super::oracle::{Origin, Outcome, Place, Side};

@@ -14,7 +14,7 @@ use ottla_protocol::messages::{
 };
 use ottla_protocol::types::BrokerId;
 use ottla_replica::clock::Clock as _;
-use rand::Rng;
+use rand::RngExt;
 use uuid::Uuid;
 
 use super::oracle::{Ack, Exchange, Kind, Leadership, Oracle};

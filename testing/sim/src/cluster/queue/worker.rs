@@ -7,7 +7,7 @@ use std::time::Duration;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::{self as api, StrBytes};
 use ottla_protocol::types::BrokerId;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use uuid::Uuid;
 

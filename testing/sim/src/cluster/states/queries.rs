@@ -9,7 +9,7 @@ use ottla_replica::clock::Clock as _;
 use ottla_state::query::Query;
 use ottla_state::topic::{self, Check, CheckResult, Entry, ResolvedCut, State};
 use ottla_state::{At, Cut, Digest, Refusal, StateError};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{
     KEYS, PARTITIONS, States, TIMESTAMP_ERROR_MS, TOPICS, TopicPartition, topic_partitions, wrong,

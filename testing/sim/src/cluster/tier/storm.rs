@@ -8,7 +8,7 @@ use ottla_protocol::types::BrokerId;
 use ottla_replica::clock::Clock as _;
 use ottla_storage::disk::memory::Crash;
 use ottla_store::fake::Fault;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom as _;
 
 use super::log::Rules;

@@ -1,7 +1,7 @@
 //! Tests of sums, versions, ignored fields and change events.
 
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 use super::{FieldPath, Rules, Side, chosen_in, undo, undo_with};

@@ -16,7 +16,7 @@ use ottla_client::topics;
 use ottla_link::admin;
 use ottla_platform::sleep;
 use ottla_storage::archive::RECORDS_FOLDER;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::failover::link_name;
 use super::reads::find_topic_id;

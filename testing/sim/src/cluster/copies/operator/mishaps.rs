@@ -14,7 +14,7 @@ use ottla_client::owner::{ownership, take_over};
 use ottla_platform::sleep;
 use ottla_store::MarkerKind;
 use ottla_store::owner::Dispute;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::Operator;
 use super::reads::{fetch_all, topic_id};

@@ -16,7 +16,7 @@ use ottla_state::At;
 use ottla_state::topic::ResolvedCut;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::Value;
 
 use super::model::{DELETE, JOB, KEYS, PARTITIONS, TOPIC, apply, key, parsed};
@@ -95,7 +95,7 @@ impl Writer {
         let keys = if is_good { SHARED_KEYS } else { KEYS };
         let count = self.rng.random_range(2..=4);
         let mut records = Vec::new();
-        for number in (0..keys).choose_multiple(&mut self.rng, count) {
+        for number in (0..keys).sample(&mut self.rng, count) {
             let value = state.remove(&key(number)).unwrap_or_default();
             let operations: &[&str] = match (is_good, number < SHARED_KEYS) {
                 (true, _) => &[

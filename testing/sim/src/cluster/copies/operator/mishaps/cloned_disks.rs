@@ -12,7 +12,7 @@ use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_store::owner::Dispute;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use crate::cluster::copies::mishaps::{CLONE, Order};
 use crate::cluster::copies::operator::Operator;

@@ -9,7 +9,7 @@ use ottla_client::topics;
 use ottla_platform::sleep;
 use ottla_store::fake::Objects;
 use ottla_store::owner::Dispute;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::ARCHIVE;
 use crate::cluster::copies::mishaps::Order;

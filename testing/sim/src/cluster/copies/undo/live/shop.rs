@@ -16,7 +16,7 @@ use ottla_state::At;
 use ottla_state::topic::ResolvedCut;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde::{Deserialize, Serialize};
 
 use super::super::model::{JOB, PARTITIONS, TOPIC, key};
@@ -144,7 +144,7 @@ impl Shop {
     }
 
     fn changes(&mut self, count: u32) -> Vec<Record> {
-        let numbers = (self.keys.clone()).choose_multiple(&mut self.rng, count as usize);
+        let numbers = (self.keys.clone()).sample(&mut self.rng, count as usize);
         numbers.into_iter().map(|it| self.change(it)).collect()
     }
 
