@@ -5,6 +5,12 @@ OTTLA_CACHE="${OTTLA_CACHE:-$HOME/.cache/ottla}"
 export OTTLA_CACHE
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$OTTLA_CACHE/target}"
 PATH="$PATH:$HOME/.cargo/bin:/usr/sbin"
+# If CI is set, Cargo does not compile incrementally. It would discard the builds in the cache, and
+# produce other code than the instruction guard has recorded. So the value moves to OTTLA_CI.
+if [ -n "${CI+set}" ]; then
+    export OTTLA_CI="$CI"
+    unset CI
+fi
 
 # step TEXT: prints the current step on standard error, so that a long command shows progress.
 step() {

@@ -5,7 +5,7 @@
 not_checked() {
     echo "NOT CHECKED: $1: $2" >&2
     [ -z "${OTTLA_NOT_CHECKED:-}" ] || printf '%s\t%s\n' "$2" "$1" >>"$OTTLA_NOT_CHECKED"
-    [ "${CI:-false}" = false ]
+    [ "${CI:-${OTTLA_CI:-false}}" = false ]
 }
 
 # with PROGRAM WHAT COMMAND...: runs the command if the program is installed.

@@ -36,7 +36,7 @@ fn in_parallel(count: u64, work: impl Fn(u64) + Sync) {
 fn whatever_happens_to_a_cluster_it_keeps_every_promise_and_heals() {
     let (met, failures) = (Mutex::new(Summary::default()), Mutex::new(Vec::new()));
     let seeds = quick_or_long(30, SEEDS);
-    in_parallel(seeds, |seed| match cluster::run(seed, None) {
+    let simulate = |seed| match cluster::run(seed, None) {
         Ok(ran) => {
             let mut met = met.lock().unwrap();
             met.acked += ran.acked;
@@ -78,11 +78,28 @@ fn whatever_happens_to_a_cluster_it_keeps_every_promise_and_heals() {
             .lock()
             .unwrap()
             .push(format!("seed {seed}: {failure}")),
-    });
+    };
+    in_parallel(seeds, simulate);
+    let rare = |met: &Summary| {
+        [
+            met.logs_lost,
+            met.disks_restored,
+            met.ids_reused,
+            met.founders_wiped,
+            met.second_clusters,
+            met.upgrades,
+            met.machines_kept_away,
+            met.failovers_after_deletions,
+            met.clusters_replaced,
+        ]
+    };
+    // A change of the simulation changes which seeds have these, so more run if one is missing.
+    let lacks_one = |_: &u64| rare(&met.lock().unwrap()).contains(&0);
+    (seeds..SEEDS).take_while(lacks_one).for_each(simulate);
     let failures = failures.into_inner().unwrap();
     assert!(
         failures.is_empty(),
-        "{} of {seeds} seeds failed:\n{}",
+        "{} seeds failed:\n{}",
         failures.len(),
         failures.join("\n")
     );
@@ -108,21 +125,9 @@ fn whatever_happens_to_a_cluster_it_keeps_every_promise_and_heals() {
         met.mild_faults,
         met.early_shrinks,
     ];
-    // A change of the simulation changes which seeds have these, so their threshold is low.
-    let rare = [
-        met.logs_lost,
-        met.disks_restored,
-        met.ids_reused,
-        met.founders_wiped,
-        met.second_clusters,
-        met.upgrades,
-        met.machines_kept_away,
-        met.failovers_after_deletions,
-        met.clusters_replaced,
-    ];
     assert!(
         counts.iter().all(|count| u64::from(*count) > share(50))
-            && rare.iter().all(|count| u64::from(*count) > share(4))
+            && rare(&met).iter().all(|count| u64::from(*count) > share(4))
             && met.acked > share(50_000)
             && met.commits > share(5_000)
             && met.streams.sent_ahead > share(500)

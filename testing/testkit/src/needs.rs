@@ -208,7 +208,9 @@ fn report(test: &str, why: &str) {
         file.and_then(|mut file| file.write_all(line.as_bytes()))
             .expect("OTTLA_NOT_CHECKED names a file that can be written");
     }
-    let is_ci = std::env::var_os("CI").is_some_and(|ci| !ci.is_empty() && ci != "false");
+    // scripts/env.sh renames the variable, so that Cargo does not see it.
+    let ci = std::env::var_os("CI").or_else(|| std::env::var_os("OTTLA_CI"));
+    let is_ci = ci.is_some_and(|ci| !ci.is_empty() && ci != "false");
     assert!(!is_ci, "CI is set, so every test must run: {why}");
 }
 

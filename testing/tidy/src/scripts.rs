@@ -14,6 +14,7 @@ fn shell(script: &str) -> String {
         .env("OTTLA_CACHE", folder.path().join("cache"))
         .env_remove("CARGO_TARGET_DIR")
         .env_remove("CI")
+        .env_remove("OTTLA_CI")
         .current_dir(&folder);
     run_ok(&mut bash, b"").expect("the script succeeds").stdout
 }
