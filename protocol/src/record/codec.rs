@@ -162,7 +162,11 @@ impl<W: Write> Compressor<W> {
             Compressor::Plain(_) => {}
             Compressor::Gzip(encoder) => drop(encoder.finish()?),
             Compressor::Snappy(mut writer) => writer.write_block()?,
-            Compressor::Lz4Fast(encoder) => drop(encoder.finish()?),
+            Compressor::Lz4Fast(mut encoder) => {
+                // Without the flush, a frame of one block would state its size, unlike Kafka's.
+                encoder.flush()?;
+                encoder.finish()?;
+            }
             Compressor::Lz4High(encoder) => encoder.finish().1?,
             Compressor::Zstd(encoder) => drop(encoder.finish()?),
         }
