@@ -89,10 +89,14 @@ fn a_write_is_repeated_if_the_code_says_so_and_a_conflict_is_no_existing_object(
     require!(PYTHON3);
     let mock = Cloud::google().unwrap();
     let store = open_s3(&mock, "&retries=2").unwrap();
-    for answer in ["400_RequestTimeout", "409_ConditionalRequestConflict"] {
+    // object_store repeats a conflict too, within each of our attempts.
+    for (answer, attempts) in [
+        ("400_RequestTimeout", 3),
+        ("409_ConditionalRequestConflict", 9),
+    ] {
         let create = |failures: u32| store.create(&format!("fail_{answer}_{failures}"), Vec::new());
-        assert_eq!(create(2), Ok(true));
-        assert!(create(3).is_err());
+        assert_eq!(create(attempts - 1), Ok(true));
+        assert!(create(attempts).is_err());
     }
 }
 

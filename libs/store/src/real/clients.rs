@@ -110,7 +110,10 @@ fn s3(bucket: &str, options: &Options) -> StoreResult<Clients> {
 fn google(bucket: &str, options: &Options) -> StoreResult<Box<dyn ObjectStore>> {
     let uses_instance = uses_instance(options)?;
     let token = options.text("access_token");
-    let mut builder = GoogleCloudStorageBuilder::new().with_bucket_name(bucket);
+    // Objects are deleted one at a time, and an endpoint may have only the XML API.
+    let mut builder = GoogleCloudStorageBuilder::new()
+        .with_bucket_name(bucket)
+        .with_disable_bulk_delete(true);
     if let Some(token) = token {
         builder = builder.with_bearer_token(token);
     } else if let Some(path) = roles::of_google() {
