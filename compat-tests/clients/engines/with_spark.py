@@ -24,7 +24,9 @@ class Reader(SqlEngine):
                 "spark.master": "local[1]",
                 "spark.driver.host": "127.0.0.1",
                 "spark.driver.extraClassPath": f"{os.environ['ICEBERG_JARS']}/*",
-                "spark.driver.extraJavaOptions": "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC",
+                # Iceberg's Arrow needs a kind of memory access that Netty otherwise avoids.
+                "spark.driver.extraJavaOptions": "--sun-misc-unsafe-memory-access=allow "
+                "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC",
                 "spark.sql.shuffle.partitions": "1",
                 "spark.ui.enabled": "false",
                 "spark.ui.showConsoleProgress": "false",
