@@ -60,7 +60,7 @@ pub const CLIENTS: &[Client] = &[
     },
     Client {
         name: "rdkafka",
-        title: "rdkafka for Rust 0.39 (librdkafka 2.12)",
+        title: "rdkafka for Rust 0.40 (librdkafka 2.16)",
         how: "the crate, inside the test process",
         scenarios: &Scenario::ALL,
         needs: &[],

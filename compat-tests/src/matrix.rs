@@ -186,7 +186,7 @@ const KNOWN_FAULTS: &str = "
   own rebootstrap. `metadata.recovery.strategy=none` avoids it.
 - After an abort, librdkafka can use the sequence number of an unacknowledged batch again. Ottla
   refuses the new batch (UNKNOWN_PRODUCER_ID), so the commit fails: abort, and try again.
-- With a short `autocommit` interval and the classic protocol, @platformatic/kafka 2.20.0 commits
+- With a short `autocommit` interval and the classic protocol, @platformatic/kafka 1.35.0 commits
   while it joins, and joins again for each refused commit. The group can then rebalance until a
   member's stream ends, with Apache Kafka, too. The tests commit only between rebalances.
 

@@ -94,7 +94,7 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
     },
     GroupClient {
         name: "rdkafka",
-        title: "rdkafka for Rust 0.39 (librdkafka 2.12)",
+        title: "rdkafka for Rust 0.40 (librdkafka 2.16)",
         how: "the crate; `compat-tests/src/bin/rdkafka_member.rs`",
         command: |options| program(&rust_program(), options),
         ..USUAL
