@@ -351,8 +351,9 @@ pub struct ControllerDriver {
     cluster_peers: Option<ClusterPeers>,
     /// Commands that are waiting for a quorum leader to be known.
     leaderless: Vec<PendingCommand>,
-    /// Nodes whose process is known to have exited.
-    ended: BTreeSet<BrokerId>,
+    /// Nodes whose process is known to have exited, with the broker epoch of that process. A later
+    /// process may have registered without this node hearing it.
+    ended: BTreeMap<BrokerId, Option<BrokerEpoch>>,
     /// Nodes that may be from before a recovery of the quorum, or from another quorum. Their Raft
     /// messages are dropped.
     obsolete: BTreeSet<BrokerId>,
@@ -391,7 +392,7 @@ impl ControllerDriver {
             awaiting_reply: BTreeMap::new(),
             cluster_peers,
             leaderless: Vec::new(),
-            ended: BTreeSet::new(),
+            ended: BTreeMap::new(),
             obsolete: BTreeSet::new(),
             last_run: None,
             awake_since: None,
@@ -554,7 +555,8 @@ impl ControllerDriver {
             ControllerEvent::Rival(epoch) => self.check_rival(epoch, now)?,
             ControllerEvent::Ended(node) => {
                 self.controller.expire_version(node);
-                if self.ended.insert(node) {
+                let epoch = self.epoch_of_last_process(node);
+                if self.ended.insert(node, epoch).is_none() {
                     self.controller.peer_ended(node);
                 }
             }
@@ -835,7 +837,7 @@ impl ControllerDriver {
         let own = self.controller.node_id();
         for broker in image.brokers.alive().filter(|broker| broker.id != own) {
             let id = broker.id;
-            let has_ended = self.ended.contains(&broker.id);
+            let has_ended = self.ended.get(&id) == Some(&Some(broker.epoch));
             let heartbeats = &self.event_queue.heartbeats;
             if !heartbeats.begin_fencing(id, has_ended, awake_since, now) {
                 continue;

@@ -34,6 +34,7 @@ mod plain_producer;
 pub mod queue;
 mod replacements;
 mod requests;
+pub mod restarts;
 mod scenarios;
 pub mod single;
 mod slowness;

@@ -229,6 +229,20 @@ fn a_rule_that_is_broken_on_purpose_shows() {
 }
 
 #[test]
+fn the_exit_of_a_brokers_earlier_process_does_not_fence_its_next_one() {
+    let elected = AtomicU64::new(0);
+    in_parallel(quick_or_long(4, 20), |seed| {
+        let has_won =
+            cluster::restarts::run(seed).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+        elected.fetch_add(has_won.into(), Ordering::Relaxed);
+    });
+    assert!(
+        elected.into_inner() > 0,
+        "the voter behind the cut never led"
+    );
+}
+
+#[test]
 fn a_seed_repeats_exactly() {
     for seed in [3, 79] {
         let run = || cluster::run(seed, None).unwrap();

@@ -31,6 +31,13 @@ impl ControllerDriver {
         }
     }
 
+    /// Returns the broker epoch of the process of `node` that this node has last heard. If that
+    /// process has announced none, the current registration is taken to be its own.
+    pub(super) fn epoch_of_last_process(&self, node: BrokerId) -> Option<BrokerEpoch> {
+        let registered = || Some(self.controller.image().brokers.get(node)?.epoch);
+        self.processes.broker_epoch(node).or_else(registered)
+    }
+
     /// Fails if the peer shows that this node belongs to a second cluster.
     pub(super) fn check_claim(
         &mut self,

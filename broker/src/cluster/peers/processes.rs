@@ -14,7 +14,7 @@ use ottla_controller::record::BrokerEpoch;
 use ottla_protocol::types::BrokerId;
 use uuid::Uuid;
 
-use super::{Greeting, Rejection};
+use super::{Greeting, NOT_REGISTERED, Rejection};
 
 /// Decides whether a peer that is connected to one process of a node changes to `newcomer`, which
 /// is another process of that node.
@@ -64,6 +64,12 @@ impl Processes {
         self.heard.insert(greeting.node, process);
     }
 
+    /// Returns the epoch of the registration that the last process of `node` has announced.
+    pub(crate) fn broker_epoch(&self, node: BrokerId) -> Option<BrokerEpoch> {
+        let announced = self.heard.get(&node)?.broker_epoch;
+        announced.filter(|epoch| *epoch != NOT_REGISTERED)
+    }
+
     /// On the quorum leader, decides whether `request` may replace the registration `known`.
     /// Silence before `watching_since` does not count.
     pub(crate) fn may_replace(
@@ -97,7 +103,7 @@ mod tests {
     use ottla_controller::record::BrokerEndpoint;
 
     use super::*;
-    use crate::cluster::peers::{MembershipState, NOT_REGISTERED};
+    use crate::cluster::peers::MembershipState;
 
     const EPOCH: BrokerEpoch = BrokerEpoch(40);
 
