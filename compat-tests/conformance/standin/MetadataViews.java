@@ -5,6 +5,7 @@ import static java.util.concurrent.CompletableFuture.completedFuture;
 
 import java.io.UncheckedIOException;
 import java.util.Collection;
+import java.util.Comparator;
 import java.util.HashMap;
 import java.util.Map;
 import java.util.Optional;
@@ -161,9 +162,11 @@ public final class MetadataViews {
             "incrementalAlterConfigs", a -> completedFuture(alterConfigs((Map<?, ?>) a[1]))));
     }
 
+    /** The controller knows each topic that a client has seen, so the broker with the newest metadata answers for it. */
     private Map<String, Uuid> topicIds() {
         Map<String, Uuid> ids = new HashMap<>();
-        node.broker().probe.metadata().topics().forEach(topic -> ids.put(topic.name(), topic.topicId()));
+        Node newest = node.brokers().stream().max(Comparator.comparingLong(one -> one.probe.metadataOffset())).orElseGet(node::broker);
+        newest.probe.metadata().topics().forEach(topic -> ids.put(topic.name(), topic.topicId()));
         return ids;
     }
 

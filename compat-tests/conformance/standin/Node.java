@@ -4,6 +4,7 @@ package conformance;
 import java.io.File;
 import java.io.IOException;
 import java.io.UncheckedIOException;
+import java.math.BigInteger;
 import java.net.Socket;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -17,6 +18,7 @@ import kafka.server.SharedServer;
 
 public final class Node {
     private static final long WAIT_MS = 60_000;
+    private static final int SIGTERM = 15;
     private static final Set<Node> RUNNING = ConcurrentHashMap.newKeySet();
 
     public final Probe probe = new Probe(this);
@@ -59,7 +61,8 @@ public final class Node {
             for (var login : config.logins) proxies.add(new LoginProxy(login));
             until(() -> {
                 new Socket("localhost", config.firstPort()).close();
-                return !config.isBroker() || probe.metadata().brokers().find(shared.brokerConfig().nodeId()) != null;
+                if (!config.isBroker()) return true;
+                return probe.metadata().brokers().find(shared.brokerConfig().nodeId()) != null && handlesSigterm();
             });
             RUNNING.add(this);
             if (MetricViews.areNeeded()) new MetricViews(this).register();
@@ -67,6 +70,13 @@ public final class Node {
             stop(false);
             throw new IllegalStateException("Ottla did not start: " + e.getMessage(), e);
         }
+    }
+
+    /** A broker answers requests shortly before its start has ended. Until then, SIGTERM ends it without a controlled shutdown. */
+    private boolean handlesSigterm() throws IOException {
+        return Files.readAllLines(Path.of("/proc/" + process.pid() + "/status")).stream()
+            .filter(line -> line.startsWith("SigCgt:"))
+            .anyMatch(line -> new BigInteger(line.split("\t")[1], 16).testBit(SIGTERM - 1));
     }
 
     public synchronized void stop(boolean isClean) {
