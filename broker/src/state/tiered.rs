@@ -56,7 +56,7 @@ impl Hosted<'_> {
             has_given_up.set(!may_wait);
             may_wait && (self.watch)(0) && !states.is_stopping.load(Ordering::Acquire)
         });
-        result.map_err(|error| match error {
+        result.map_err(|error| match error.unless_stale(self.partition) {
             _ if has_given_up.get() => not_now(NOT_LOADED),
             TierError::Store(why) => not_now(format!("the remote tier cannot be read: {why}")),
             TierError::Damaged(why) => {

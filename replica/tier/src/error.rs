@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_replica::partition::PartitionError;
+use ottla_replica::partition::{Partition, PartitionError};
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TierError {
@@ -27,6 +27,18 @@ impl TierError {
 
     pub(crate) fn superseded(why: impl ToString) -> TierError {
         TierError::Superseded(why.to_string().into())
+    }
+
+    /// Turns damage into a temporary error while the metadata of `partition` is old, because such a
+    /// broker may ask for objects that have been replaced or deleted.
+    #[must_use]
+    pub fn unless_stale(self, partition: &Partition) -> TierError {
+        match self {
+            TierError::Damaged(why) if !partition.has_recent_metadata() => {
+                TierError::Superseded(why)
+            }
+            other => other,
+        }
     }
 }
 

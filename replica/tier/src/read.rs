@@ -157,16 +157,11 @@ impl Tier {
                 Ok(with_progress(read, from))
             }
             Err(error) => {
-                let is_damage = matches!(error, TierError::Damaged(_));
-                if is_damage && partition.has_recent_metadata() {
-                    return Poll::Ready(Err(error));
+                let error = error.unless_stale(partition);
+                if !matches!(error, TierError::Damaged(_)) {
+                    self.wake_soon(waker);
                 }
-                self.wake_soon(waker);
-                // A broker with old metadata may ask for objects that have been replaced.
-                Err(match is_damage {
-                    true => TierError::superseded(error),
-                    false => error,
-                })
+                Err(error)
             }
         })
     }

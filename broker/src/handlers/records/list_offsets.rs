@@ -318,7 +318,10 @@ fn find_by_time(
     let searched = match in_tier.get(&partition.key()) {
         None => None,
         Some(None) => return Err(LookupError::TierTimedOut),
-        Some(Some(result)) => Some(result.clone().map_err(LookupError::Tier)?),
+        Some(Some(Ok(searched))) => Some(*searched),
+        Some(Some(Err(error))) => {
+            return Err(LookupError::Tier(error.clone().unless_stale(partition)));
+        }
     };
     let older = searched.and_then(|searched| searched.found);
     let local = match (by, older) {

@@ -213,11 +213,8 @@ impl Leader<'_> {
     }
 
     async fn stored_index(&self, name: IndexName) -> Result<Option<Value>, TierError> {
-        match self.tier.download(self.of, &Wanted::Index(name)).await {
-            // A broker with old metadata may ask for an index that has been replaced.
-            Err(error @ TierError::Damaged(_)) if !self.partition.has_recent_metadata() => {
-                Err(TierError::superseded(error))
-            }
+        let index = self.tier.download(self.of, &Wanted::Index(name)).await;
+        match index.map_err(|error| error.unless_stale(self.partition)) {
             Err(TierError::Damaged(_)) => Ok(None),
             other => other.map(Some),
         }

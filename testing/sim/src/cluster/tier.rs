@@ -317,9 +317,14 @@ impl Run {
         let Some(mut pending) = query.send(&self.world, &mut self.logs[at], leader) else {
             return Ok(None);
         };
+        let answer = self.wait_for_answer(&mut pending)?;
+        Ok(Some((pending.asked, answer)))
+    }
+
+    fn wait_for_answer(&mut self, pending: &mut Pending) -> Result<Answer, Violation> {
         loop {
             if let Some(answer) = pending.poll(&self.world)? {
-                return Ok(Some((pending.asked, answer)));
+                return Ok(answer);
             }
             self.step()?;
         }

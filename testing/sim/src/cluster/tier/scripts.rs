@@ -736,6 +736,24 @@ fn a_leader_that_was_replaced_unnoticed_begins_no_new_generation() {
     assert!(objects.iter().all(|it| it.generation == 0), "{objects:?}");
 }
 
+#[test]
+fn a_leader_that_was_replaced_unnoticed_reports_no_corruption_for_a_deleted_object() {
+    let mut run = with_cold_topic(2_000);
+    let (old_leader, old_epoch) = (run.logs[0].leader, run.logs[0].epoch);
+    run.world.isolate(run.leader_at());
+    run.run_until("a new leader", |run| run.logs[0].epoch > old_epoch)
+        .unwrap();
+    run.answer(Query::DeleteBefore(run.logs[0].bounds.end));
+    run.run_until("the deletion", |run| run.objects().is_empty())
+        .unwrap();
+    // A client with old metadata asks the old leader.
+    let new_epoch = std::mem::replace(&mut run.logs[0].epoch, old_epoch);
+    let pending = Query::Offset(0).send(&run.world, &mut run.logs[0], old_leader);
+    run.logs[0].epoch = new_epoch;
+    let answer = run.wait_for_answer(&mut pending.unwrap()).unwrap();
+    assert_eq!(answer.error(), ErrorCode::KAFKA_STORAGE_ERROR);
+}
+
 /// This tests the oracle, which skips its checks while no running broker has the newest metadata.
 #[test]
 fn a_follower_that_fetches_and_stops_while_the_checks_are_skipped_counts_as_a_copy() {
