@@ -223,8 +223,23 @@ impl Oracle {
             && self.has_stopped(health, CopyKind::Link, name)
     }
 
+    /// Whether the problem names only topics whose promotion has said that it may leave records at
+    /// the source. Health reports those until a failback, or until the link is deleted.
+    fn is_about_records_left_behind(&self, side: Side, problem: &Problem) -> bool {
+        let was_reported = |name: &str| self.events.left_behind.keys().any(|it| it.0 == name);
+        let is_explained = |text: &String| {
+            text.split_once("the source has records that were not copied, in: ")
+                .is_some_and(|(_, names)| names.split(", ").all(was_reported))
+        };
+        side == Side::West
+            && self.events.failback_ms.is_none()
+            && !problem.of.is_empty()
+            && problem.of.iter().all(is_explained)
+    }
+
     /// Checks that every reported loss has a cause, and that health has no other problem than a
-    /// loss that stands or a copy that has stopped for good.
+    /// loss that stands, records that a promotion has left behind, or a copy that has stopped for
+    /// good.
     pub(crate) fn check_health(&self, health: &Health) -> Verdict {
         let side = health.side;
         let recorded = self.recorded_losses.iter().filter(|loss| loss.side == side);
@@ -254,6 +269,7 @@ impl Oracle {
                     health.standing.iter().any(|loss| loss.copy == copy)
                 }
                 Some(CopyKind::Table) if self.waits_for_stopped_links(health, problem) => true,
+                Some(CopyKind::Link) if self.is_about_records_left_behind(side, problem) => true,
                 Some(copy) => names.any(|name| self.has_stopped(health, copy, name)),
             };
             if !is_explained {

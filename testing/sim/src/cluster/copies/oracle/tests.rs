@@ -280,6 +280,26 @@ fn a_loss_of_only_the_marker_does_not_report_the_records_of_a_transaction() {
 }
 
 #[test]
+fn health_may_report_what_a_promotion_has_left_behind_until_a_failback() {
+    let (mut oracle, _) = three_records();
+    let check = |oracle: &Oracle, names: &str| {
+        let cause = format!("from-east: the source has records that were not copied, in: {names}");
+        let problem = Problem {
+            id: "link_failing".to_owned(),
+            of: vec![cause],
+        };
+        oracle.check_health(&Health::new(Side::West, vec![problem]))
+    };
+    assert_finds(check(&oracle, PLACE.0), "still reports");
+    oracle.events.left_behind.insert(PLACE, 2..2);
+    assert_eq!(check(&oracle, PLACE.0), Ok(()));
+    let with_other = format!("{}, other", PLACE.0);
+    assert_finds(check(&oracle, &with_other), "still reports");
+    oracle.events.failback_ms = Some(2_100..2_500);
+    assert_finds(check(&oracle, PLACE.0), "still reports");
+}
+
+#[test]
 fn a_promotion_must_name_the_first_record_of_a_transaction_that_it_aborts() {
     let (mut oracle, rows) = three_records();
     oracle.topics[0].retention_ms = None;
