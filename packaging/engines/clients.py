@@ -17,9 +17,13 @@ def client(bootstrap: str) -> Config:
     return {"bootstrap.servers": bootstrap, "log_level": 0}
 
 
-def create(config: Config, topic: str, partitions: int = 6, replicas: int = -1) -> None:
+def create(config: Config, topic: str, partitions: int = 6, only_on: int | None = None) -> None:
+    """With `only_on`, each partition has a single replica, on that broker."""
+    wanted = NewTopic(topic, partitions)
+    if only_on is not None:
+        wanted = NewTopic(topic, partitions, replica_assignment=[[only_on]] * partitions)
     admin = AdminClient(config)
-    admin.create_topics([NewTopic(topic, partitions, replicas)], request_timeout=60)[topic].result()
+    admin.create_topics([wanted], request_timeout=60)[topic].result()
 
 
 def read(config: Config, topic: str, seconds: float = 90) -> list[bytes]:

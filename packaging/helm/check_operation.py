@@ -65,9 +65,12 @@ def check_pre_stop(release: Release, name: str) -> None:
     release.settle()
     expect("it is replaced in the end", release.containers()[1] != needed)
 
-    create(config, "lone", 6, replicas=1)
+    # The cluster itself places no replica on a broker that the others have not reached yet.
+    create(config, "lone", 1, only_on=1)
+    expect("the pod serves a topic with one replica", writable(config, "lone", 1, 60) == 1)
     code, output = release.run_pre_stop(1)
-    expect("a topic with one replica does not delay a stop", code == 0 and "leader" in output, code)
+    is_right = code == 0 and "leader" in output
+    expect("that topic does not delay a stop", is_right, "" if is_right else (code, output))
 
 
 def pre_stop(release: Release) -> None:
