@@ -79,6 +79,16 @@ public final class Node {
             .anyMatch(line -> new BigInteger(line.split("\t")[1], 16).testBit(SIGTERM - 1));
     }
 
+    /** One case restarts the brokers without waiting for its change of their keys. Ottla can restart before that request is sent. */
+    public void awaitUnansweredChange() {
+        if (!isRunning() || !System.getProperty("conformance.log").contains("/testSocketServerConfigTest#")) return;
+        try {
+            until(() -> shared.metadata.liveConfig().originals().containsKey("max.connections.per.ip"));
+        } catch (Exception e) {
+            throw new IllegalStateException("The change of the configuration did not arrive: " + e.getMessage(), e);
+        }
+    }
+
     public synchronized void stop(boolean isClean) {
         RUNNING.remove(this);
         try {

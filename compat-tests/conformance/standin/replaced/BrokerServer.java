@@ -25,7 +25,10 @@ public class BrokerServer implements KafkaBroker {
     public BrokerServer(SharedServer shared) { this.shared = shared; }
     public SharedServer sharedServer() { return shared; }
     public void startup() { shared.node.start(); }
-    public void shutdown() { shared.node.stop(true); }
+    public void shutdown() {
+        shared.node.awaitUnansweredChange();
+        shared.node.stop(true);
+    }
     public void shutdown(Duration timeout) { shared.node.stop(!timeout.isZero()); }
     /** A shutdown has already waited for the process. */
     public void awaitShutdown() { }
