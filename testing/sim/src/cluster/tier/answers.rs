@@ -81,7 +81,7 @@ impl Check<'_> {
     fn error(&self, error: ErrorCode) -> Result<(), String> {
         match (self.asked.query, error) {
             (Query::Fetch(fetch), ErrorCode::OFFSET_OUT_OF_RANGE) => {
-                // As in Kafka, a replaced leader may apply a deletion that its successor never gets.
+                // As in Kafka, a replaced leader may apply a deletion that its successor lacks.
                 let is_deleted_there =
                     self.asked.broker != self.log.leader && fetch.offset < self.log.deletion_asked;
                 let is_deleted = is_deleted_there || fetch.offset < self.log.bounds.kept_from;
