@@ -131,6 +131,12 @@ fn ask(address: &str, sasl_address: &str) -> Result<Answers> {
     for (key, value) in [
         ("min.insync.replicas", "1"),
         ("num.io.threads", "100"),
+        ("log.cleaner.threads", "9"),
+        ("log.cleaner.threads", "0"),
+        ("remote.log.manager.copier.thread.pool.size", "100"),
+        ("remote.log.manager.expiration.thread.pool.size", "100"),
+        ("remote.log.manager.follower.thread.pool.size", "100"),
+        ("remote.log.reader.threads", "100"),
         ("ssl.keystore.type", "JKS"),
     ] {
         let broker = header(44, 0, 1).i32(1).i8(4).string("1");

@@ -118,10 +118,15 @@ const UNSUPPORTED_VALUES: &[(&str, &str, &str)] = &[(
 
 const THREAD_COUNTS: &[&str] = &[
     "background.threads",
+    "log.cleaner.threads",
     "num.io.threads",
     "num.network.threads",
     "num.recovery.threads.per.data.dir",
     "num.replica.fetchers",
+    "remote.log.manager.copier.thread.pool.size",
+    "remote.log.manager.expiration.thread.pool.size",
+    "remote.log.manager.follower.thread.pool.size",
+    "remote.log.reader.threads",
 ];
 
 fn hint(suggestion: Option<&'static str>) -> String {
@@ -293,8 +298,8 @@ fn check_as_kafka(
         .or_else(|| config.static_values.text(name))
         .or(key.default);
     let counts = [before.unwrap_or_default(), text].map(str::parse::<i64>);
-    let is_large_step =
-        matches!(counts, [Ok(old), Ok(new)] if new < old / 2 || new > old.saturating_mul(2));
+    let allowed = |old: i64| (old / 2).max(1)..=old.saturating_mul(2);
+    let is_large_step = matches!(counts, [Ok(old), Ok(new)] if !allowed(old).contains(&new));
     let (value, why) = match name {
         "min.insync.replicas" if target == Target::Broker => return Err(AlterError::PerBroker),
         _ if name.starts_with("ssl.") => ("a new value", "Kafka needs the prefix of a listener"),
