@@ -40,17 +40,20 @@ pub fn finish(replicas: &ReplicaManager, failed: usize) -> Result<(), StopError>
     }
 }
 
-/// Completes a clean shutdown for one directory.
+/// Completes a clean shutdown for one directory, and reports the steps to its disk queue.
 pub fn finish_dir(replicas: &ReplicaManager, dir: &Arc<LogDir>) -> Result<(), StopError> {
     let epoch = replicas.metadata.broker_epoch(replicas.node_id);
     dir.journal.close().map_err(StopError::Journal)?;
+    dir.disk_queue.step();
     if dir.is_clean()
         && let Err(error) = dir.recent_times.close()
     {
         tracing::warn!(log_dir = %dir.path, %error, "the next start reads the recent append times");
     }
     leftovers::end_run(dir);
+    dir.disk_queue.step();
     checkpoints::write(&replicas.partitions, &replicas.log_starts, dir)?;
+    dir.disk_queue.step();
     // A log that is not proven current must not appear proven at the next startup.
     checkpoints::clear_suspect(&replicas.partitions, dir);
     let partitions = replicas.logs(Scope::One(Arc::clone(dir))).partitions();

@@ -13,7 +13,8 @@ use ottla_broker::tasks::{Kind, TaskSpec, Tasks};
 use ottla_replica::clock::{Clock as _, RealClock};
 use ottla_replica::task::{Executor, Helper, Notifier};
 
-/// The limit for each step of a shutdown: stopping the tasks, closing the stores, closing the logs.
+/// How long a shutdown waits for the tasks to stop, for the stores to close, and for a log
+/// directory that makes no progress.
 pub(crate) const STOP_MAX: Duration = Duration::from_secs(20);
 /// The stack size of a task's thread. It is that of a network thread, because the journal's thread
 /// also resumes requests.
@@ -221,13 +222,28 @@ pub(crate) fn within<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Option<T> {
+    let limit = until.saturating_duration_since(RealClock.now());
+    while_progressing(limit, || 0, name, work)
+}
+
+/// Runs `work` on a new thread. Returns `None`, and leaves the thread running, if it has not ended
+/// and `steps` has returned the same number for as long as `limit`.
+pub(crate) fn while_progressing<T: Send + 'static>(
+    limit: Duration,
+    steps: impl Fn() -> u64,
+    name: &str,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
     let builder = std::thread::Builder::new().name(name.to_owned());
     let thread = builder.spawn(work).ok()?;
-    if wait_until(until, || thread.is_finished()) {
-        thread.join().ok()
-    } else {
-        None
+    while !thread.is_finished() {
+        let before = steps();
+        let has_progressed = || thread.is_finished() || steps() != before;
+        if !wait_until(RealClock.now() + limit, has_progressed) {
+            return None;
+        }
     }
+    thread.join().ok()
 }
 
 #[cfg(test)]

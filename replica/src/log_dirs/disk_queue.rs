@@ -88,6 +88,11 @@ impl DiskTaskQueue {
         self.steps.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Returns the number of completed tasks and steps.
+    pub fn steps(&self) -> u64 {
+        self.steps.load(Ordering::Relaxed)
+    }
+
     /// Queues a task without waiting for it.
     pub fn push(&self, work: impl FnOnce() + Send + 'static) {
         if !self.is_served() {
@@ -160,7 +165,7 @@ impl<T> Awaited<T> {
 
     fn wait(&self, disk_queue: &DiskTaskQueue) -> Option<T> {
         let mut state = self.state.lock();
-        let mut steps = disk_queue.steps.load(Ordering::Relaxed);
+        let mut steps = disk_queue.steps();
         let mut idle = 0;
         let waits = |state: &mut State<T>| matches!(state, State::Waiting);
         while idle < PIECES {
@@ -172,7 +177,7 @@ impl<T> Awaited<T> {
             {
                 break;
             }
-            let before = std::mem::replace(&mut steps, disk_queue.steps.load(Ordering::Relaxed));
+            let before = std::mem::replace(&mut steps, disk_queue.steps());
             idle = if before == steps { idle + 1 } else { 0 };
         }
         match std::mem::replace(&mut *state, State::GivenUp) {

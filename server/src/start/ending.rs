@@ -1,14 +1,15 @@
 //! The last phase of a clean shutdown: runs the queued work, closes the logs, and writes the
 //! checkpoint files and clean-shutdown markers.
 //!
-//! Each log directory is closed on its own thread, with a timeout. A directory on a stalled disk
-//! gets no marker, so the next startup recovers its logs, and the other directories are unaffected.
+//! Each log directory is closed on its own thread, for as long as that makes progress. A directory
+//! on a stalled disk gets no marker, so the next startup recovers its logs, and the other
+//! directories are unaffected.
 //! Closing connections and stopping the broker's threads happen elsewhere.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ottla_replica::log_dirs::LogDir;
 use ottla_replica::partition::Partition;
@@ -19,10 +20,10 @@ use parking_lot::Mutex;
 use ottla_replica::manager::ReplicaManager;
 
 use super::{SEQUENTIAL_LOGS_MAX, in_parallel};
-use crate::executor::within;
+use crate::executor::{while_progressing, within};
 
-/// Closes the state stores and the logs, waiting at most `limit` for each phase. Tries all
-/// directories and then returns the first error.
+/// Closes the state stores and the logs. Waits at most `limit` for the stores, and for each step in
+/// a directory. Tries all directories and then returns the first error.
 pub(super) fn close(
     replicas: &Arc<ReplicaManager>,
     images: impl FnOnce() + Send + 'static,
@@ -32,12 +33,11 @@ pub(super) fn close(
     if within(until, "end-images", images).is_none() {
         tracing::error!("timed out closing the group state stores: a disk is stalled");
     }
-    let until = replicas.clock.now() + limit;
     let ended: Vec<Result<usize, StopError>> = thread::scope(|scope| {
         let dirs: Vec<_> = replicas.log_dirs.iter().enumerate().collect();
         let threads: Vec<_> = dirs
             .into_iter()
-            .map(|(line, dir)| scope.spawn(move || close_dir_until(replicas, line, dir, until)))
+            .map(|(line, dir)| scope.spawn(move || close_unless_hung(replicas, line, dir, limit)))
             .collect();
         let ended = |thread: thread::ScopedJoinHandle<'_, _>| thread.join().unwrap_or(Ok(1));
         threads.into_iter().map(ended).collect()
@@ -53,16 +53,17 @@ pub(super) fn close(
     }
 }
 
-fn close_dir_until(
+fn close_unless_hung(
     replicas: &Arc<ReplicaManager>,
     line: usize,
     dir: &Arc<LogDir>,
-    until: Instant,
+    limit: Duration,
 ) -> Result<usize, StopError> {
     let owned = Arc::clone(replicas);
     let place = Arc::clone(dir);
     let work = move || close_dir(&owned, line, &place);
-    within(until, "end-logs", work).unwrap_or_else(|| {
+    let steps = || dir.disk_queue.steps();
+    while_progressing(limit, steps, "end-logs", work).unwrap_or_else(|| {
         tracing::error!(
             log_dir = %dir.path,
             "timed out closing a log directory because its disk is stalled; the next startup \
@@ -82,7 +83,9 @@ fn close_dir(
 ) -> Result<usize, StopError> {
     // Run the jobs that are still queued, such as write-back hints and deletions. The logs are
     // closed below.
-    while replicas.flush.run_one_of(line) {}
+    while replicas.flush.run_one_of(line) {
+        dir.disk_queue.step();
+    }
     let failed = close_logs(replicas, dir);
     if dir.is_online() {
         shutdown::finish_dir(replicas, dir)?;
@@ -98,6 +101,7 @@ fn close_logs(replicas: &ReplicaManager, dir: &Arc<LogDir>) -> usize {
     let next = AtomicUsize::new(0);
     let failed = AtomicUsize::new(0);
     let closed = |partition: &Arc<Partition>, closed: Result<(), LogError>| {
+        dir.disk_queue.step();
         if let Err(error) = closed {
             failed.fetch_add(1, Ordering::Relaxed);
             tracing::error!(?partition, %error, "a log could not be closed");
@@ -128,6 +132,7 @@ fn close_logs(replicas: &ReplicaManager, dir: &Arc<LogDir>) -> usize {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use ottla_replica::clock::{Clock as _, RealClock};
     use ottla_storage::disk::Disk as _;
     use ottla_storage::disk::memory::{InjectedError, Injection, Operation};
 
@@ -158,6 +163,20 @@ mod tests {
             "{ended:?}"
         );
         assert!(!test.disk.exists(".kafka_cleanshutdown").unwrap());
+    }
+
+    #[test]
+    fn a_directory_that_is_only_slow_is_closed_however_long_that_takes() {
+        let test = TestReplicas::with_config(&[("num.io.threads", "1")]);
+        test.create_topic("t", 200);
+        for partition in 0..200 {
+            test.append("t", partition, &[b"value"]);
+        }
+        test.disk.set_sync_time(Duration::from_millis(10));
+        let (began, limit) = (RealClock.now(), Duration::from_secs(3));
+        close(&test.replicas, || {}, limit).unwrap();
+        assert!(RealClock.now() > began + limit, "the disk was not slow");
+        assert!(test.disk.exists(".kafka_cleanshutdown").unwrap());
     }
 
     #[test]

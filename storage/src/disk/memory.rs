@@ -16,6 +16,7 @@ use std::ops::Range;
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
@@ -52,6 +53,8 @@ struct Shared {
     state: Mutex<State>,
     /// While true, syncs of files and directories block.
     hangs: Mutex<bool>,
+    /// How long each of these syncs takes otherwise.
+    sync_time: Mutex<Duration>,
     resumed: Condvar,
     scheduler: Scheduler,
 }
@@ -92,7 +95,11 @@ struct MemoryFile {
 
 impl Shared {
     fn wait_while_hanging(&self) {
+        let sync_time = *self.sync_time.lock();
         let mut hangs = self.hangs.lock();
+        if !sync_time.is_zero() {
+            self.resumed.wait_for(&mut hangs, sync_time);
+        }
         while *hangs {
             self.resumed.wait(&mut hangs);
         }
@@ -136,6 +143,7 @@ impl MemoryDisk {
                 generation: AtomicU64::new(0),
                 state: Mutex::new(state),
                 hangs: Mutex::new(false),
+                sync_time: Mutex::default(),
                 resumed: Condvar::new(),
             }),
         }
@@ -196,6 +204,11 @@ impl MemoryDisk {
     pub fn set_hanging(&self, hangs: bool) {
         *self.shared.hangs.lock() = hangs;
         self.shared.resumed.notify_all();
+    }
+
+    /// Simulates a slow disk: each sync of a file or a directory blocks for this long.
+    pub fn set_sync_time(&self, time: Duration) {
+        *self.shared.sync_time.lock() = time;
     }
 
     /// Writes and reservations beyond the capacity fail with `StorageFull`.
