@@ -234,6 +234,7 @@ impl Controller {
                 self.node.raft.election_elapsed = 0;
             }
             let elapsed = self.node.raft.election_elapsed;
+            let was_candidate = self.node.raft.state == StateRole::Candidate;
             self.node.tick();
             for ticks in self.silent.values_mut() {
                 *ticks = ticks.saturating_add(1);
@@ -243,6 +244,9 @@ impl Controller {
             let elected = elapsed > 0 && self.node.raft.election_elapsed == 0;
             if elected && self.node.raft.state != StateRole::Leader {
                 self.timeouts.election_began();
+                if was_candidate {
+                    self.timeouts.candidacy_expired();
+                }
             }
             self.after_raft();
             self.forget_lost_snapshots();
@@ -413,12 +417,15 @@ impl Controller {
     /// and detects loss of leadership.
     fn after_raft(&mut self) {
         let raft = &mut self.node.raft;
-        let timeout = self
-            .timeouts
-            .timeout(raft.term, self.options.election_ticks);
+        let base = self.options.election_ticks;
+        let timeout = match raft.state {
+            StateRole::Candidate => self.timeouts.candidate_timeout(raft.term, base),
+            _ => self.timeouts.timeout(raft.term, base),
+        };
         raft.set_randomized_election_timeout(timeout);
         if raft.leader_id != 0 {
             self.voter_logs.leader_is_known();
+            self.timeouts.leader_is_known();
         }
         let term = raft.term;
         let leads = raft.state == StateRole::Leader;
@@ -805,6 +812,7 @@ fn raft_config(me: u64, options: &ControllerOptions, applied: Offset) -> raft::C
     raft::Config {
         id: me,
         election_tick: options.election_ticks,
+        max_election_tick: election::timeout_bound(options.election_ticks),
         heartbeat_tick: 1,
         applied: applied.0.unsigned_abs(),
         max_size_per_msg: 1 << 20,

@@ -11,6 +11,14 @@ use std::time::{Duration, Instant};
 /// The maximum number of ticks delivered at once; further ticks are skipped. After a pause of the
 /// whole process, catching up would make all other nodes appear silent to Raft.
 const TICKS_AT_ONCE_MAX: u32 = 2;
+/// How often a candidate's timeout can double. A voter syncs its vote before it answers, so on a
+/// slow disk every vote would arrive after a constant timeout.
+const DOUBLINGS_MAX: u32 = 3;
+
+/// Returns a number of ticks above every timeout for `base`.
+pub(super) fn timeout_bound(base: usize) -> usize {
+    (2 * base) << DOUBLINGS_MAX
+}
 
 pub(super) struct Ticks {
     interval: Duration,
@@ -51,6 +59,8 @@ pub(super) struct Timeouts {
     seed: u64,
     /// The number of elections that this node has started.
     round: u64,
+    /// How often this node has timed out as a candidate since it last knew a leader.
+    expired: u32,
 }
 
 impl Timeouts {
@@ -58,12 +68,26 @@ impl Timeouts {
         Timeouts {
             seed: mix(seed ^ mix(raft_id)),
             round: 0,
+            expired: 0,
         }
     }
 
     /// Switches to a different timeout, because the last election may have been a split vote.
     pub(super) fn election_began(&mut self) {
         self.round += 1;
+    }
+
+    pub(super) fn candidacy_expired(&mut self) {
+        self.expired = DOUBLINGS_MAX.min(self.expired + 1);
+    }
+
+    pub(super) fn leader_is_known(&mut self) {
+        self.expired = 0;
+    }
+
+    /// Returns how long a candidate waits for votes. The time doubles with each expired candidacy.
+    pub(super) fn candidate_timeout(&self, term: u64, base: usize) -> usize {
+        self.timeout(term, base << self.expired)
     }
 
     /// Returns a timeout in `base..2 * base` ticks, which is stable until the term or the round

@@ -60,7 +60,11 @@ impl Controller {
         let timeout_ticks = DISK_STALL_TIMEOUTS * self.options.election_ticks as u32;
         let peer = raft_id(node);
         let raft = &mut self.node.raft;
-        let agrees = raft.term == term && leader.map(raft_id) == Some(raft.leader_id);
+        // A voter names a new leader only after it has synced that leader's first entry.
+        let awaits_first_answer = raft.state == StateRole::Leader
+            && raft.prs().get(peer).is_some_and(|it| it.matched == 0);
+        let agrees = raft.term == term
+            && leader.map_or(awaits_first_answer, |it| raft_id(it) == raft.leader_id);
         let silent = self.silent.get(&peer);
         if !agrees || silent.is_none_or(|ticks| *ticks >= timeout_ticks) {
             return;

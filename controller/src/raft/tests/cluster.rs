@@ -38,6 +38,12 @@ pub(super) struct Node {
     /// The image that the node announced last.
     announced: MetadataImage,
     starts: u64,
+    /// The term with the vote, and the log end, that the node has stored.
+    stored: ((u64, u64), u64),
+    /// The time at which its last write ends.
+    writes_until_ms: u64,
+    /// The term and the leader that its heartbeats name until then.
+    before_write: (u64, Option<BrokerId>),
 }
 
 pub(super) struct Bus {
@@ -58,6 +64,8 @@ pub(super) struct Bus {
     /// A node that is blocked on its disk: its process runs, but its controller neither receives
     /// nor sends.
     waiting: Option<usize>,
+    /// How long a sync takes. A controller's messages wait meanwhile.
+    sync_ms: u64,
     /// Whether a node got an empty or older disk. Only then may a log diverge.
     pub(super) has_replaced_disk: bool,
     seed: u64,
@@ -76,6 +84,9 @@ impl Bus {
             controller: None,
             announced: MetadataImage::empty(),
             starts: 0,
+            stored: ((0, 0), 0),
+            writes_until_ms: 0,
+            before_write: (0, None),
         };
         let mut bus = Bus {
             nodes: (0..nodes).map(node).collect(),
@@ -89,6 +100,7 @@ impl Bus {
             faults: CALM,
             cut_off: Vec::new(),
             waiting: None,
+            sync_ms: 0,
             has_replaced_disk: false,
             seed,
             trace: Vec::new(),
@@ -117,6 +129,7 @@ impl Bus {
             controller,
             announced,
             starts,
+            ..
         } = &mut self.nodes[node];
         *starts += 1;
         *announced = MetadataImage::empty();
@@ -141,9 +154,16 @@ impl Bus {
         if self.now_ms.is_multiple_of(200) {
             self.announce_log_ends();
         }
+        let writes = |node: &Node| node.writes_until_ms > self.now_ms;
+        let writes = Vec::from_iter(self.nodes.iter().map(writes));
+        for (node, writes) in self.nodes.iter_mut().zip(&writes) {
+            if let Some(controller) = node.controller.as_ref().filter(|_| !writes) {
+                node.before_write = (controller.node.raft.term, controller.leader());
+            }
+        }
         let (due, later) = std::mem::take(&mut self.messages)
             .into_iter()
-            .partition(|(at, ..)| *at <= self.now_ms);
+            .partition(|(at, from, to, _)| *at <= self.now_ms && !writes[*from] && !writes[*to]);
         self.messages = later;
         for (_, from, to, message) in due {
             let cut = self.cut_off.contains(&from) || self.cut_off.contains(&to);
@@ -156,7 +176,7 @@ impl Bus {
             }
         }
         let waiting = self.waiting;
-        for node in (0..self.nodes.len()).filter(|node| waiting != Some(*node)) {
+        for node in (0..self.nodes.len()).filter(|node| waiting != Some(*node) && !writes[*node]) {
             let Some(controller) = &mut self.nodes[node].controller else {
                 continue;
             };
@@ -175,6 +195,12 @@ impl Bus {
                     continue;
                 }
             };
+            let raft = &controller.node.raft;
+            let (vote, end) = ((raft.term, raft.vote), raft.raft_log.last_index());
+            let before = std::mem::replace(&mut self.nodes[node].stored, (vote, end));
+            // A vote replaces a file, so it also needs a sync of the directory.
+            let syncs = 2 * u64::from(before.0 != vote) + u64::from(before.1 != end);
+            self.nodes[node].writes_until_ms = self.now_ms + syncs * self.sync_ms;
             for event in events {
                 self.trace.push(format!("{} {node} {event:?}", self.now_ms));
                 match event {
@@ -217,7 +243,11 @@ impl Bus {
             };
             let joins = controller.is_joining();
             let settings = controller.options.settings.clone();
-            let (term, leader) = (controller.node.raft.term, controller.leader());
+            let (term, leader) = if self.nodes[node].writes_until_ms > self.now_ms {
+                self.nodes[node].before_write
+            } else {
+                (controller.node.raft.term, controller.leader())
+            };
             for other in self.nodes.iter_mut() {
                 if let Some(other) = &mut other.controller {
                     let incarnation = Uuid::from_u128(starts);
@@ -628,4 +658,24 @@ fn a_leader_stays_while_the_follower_that_it_needs_waits_for_its_disk() {
     };
     assert!(leads_after(2_800));
     assert!(!leads_after(2_400), "that disk has failed");
+}
+
+#[test]
+fn voters_whose_votes_take_longer_than_the_election_timeout_elect_a_leader() {
+    for (seed, sync_ms) in (0..30).zip([500, 1_100, 2_000].into_iter().cycle()) {
+        let mut bus = Bus::new(seed, 3);
+        bus.settle();
+        let leader = bus.wait_for_leader();
+        bus.sync_ms = sync_ms;
+        bus.stop(leader, Crash::Process);
+        let mut term_after = |ms: u64| {
+            for _ in 0..ms / 200 {
+                bus.run_ms(200);
+                bus.greet();
+            }
+            assert!(bus.leader_is_ready(), "seed {seed}: no leader");
+            bus.image(bus.leader().unwrap()).term
+        };
+        assert_eq!(term_after(60 * sync_ms), term_after(20_000), "seed {seed}");
+    }
 }
