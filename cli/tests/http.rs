@@ -88,6 +88,9 @@ fn schemathesis_finds_no_answer_that_the_description_does_not_allow() {
     with_broker(|run| {
         run(r#"curl -sf localhost:8080/produce/events -d '{"value": {"base64": "/w=="}}'"#);
         run("curl -sf 'localhost:8080/consume/events?group=billing&consumer=consumer1'");
+        // The requests can add thousands of partitions, which the headers of a state then list.
+        let main = "import http.client, schemathesis.cli; http.client._MAXLINE = 1 << 24; \
+                    schemathesis.cli.schemathesis()";
         // Streaming routes never end, so they are excluded. Deletions run last, or the other routes
         // would find nothing.
         for routes in [
@@ -95,7 +98,8 @@ fn schemathesis_finds_no_answer_that_the_description_does_not_allow() {
             "--include-method DELETE",
         ] {
             run(&format!(
-                ". \"$ROOT/scripts/env.sh\"; \"$OTTLA_CACHE/clients/schemathesis/bin/st\" run \
+                ". \"$ROOT/scripts/env.sh\"; \"$OTTLA_CACHE/clients/schemathesis/bin/python\" \
+                 -c '{main}' run \
                  http://localhost:8080/openapi.json {routes} --seed 1 --phases examples,fuzzing \
                  --max-examples ${{OTTLA_HTTP_EXAMPLES:-4}} --suppress-health-check all \
                  --request-timeout 60 --checks not_a_server_error,status_code_conformance,\
