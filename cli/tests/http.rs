@@ -88,18 +88,16 @@ fn schemathesis_finds_no_answer_that_the_description_does_not_allow() {
     with_broker(|run| {
         run(r#"curl -sf localhost:8080/produce/events -d '{"value": {"base64": "/w=="}}'"#);
         run("curl -sf 'localhost:8080/consume/events?group=billing&consumer=consumer1'");
-        // The requests can add thousands of partitions, which the headers of a state then list.
-        let main = "import http.client, schemathesis.cli; http.client._MAXLINE = 1 << 24; \
-                    schemathesis.cli.schemathesis()";
-        // Streaming routes never end, so they are excluded. Deletions run last, or the other routes
-        // would find nothing.
+        // Streaming routes never end, so they are excluded. Partitions are added late, because the
+        // requests add tens of thousands, and each request for a state then takes seconds.
+        // Deletions run last, or the other routes would find nothing.
         for routes in [
-            "--exclude-path-regex stream --exclude-method DELETE",
+            "--exclude-path-regex 'stream|/partitions$' --exclude-method DELETE",
+            "--include-path-regex '/partitions$'",
             "--include-method DELETE",
         ] {
             run(&format!(
-                ". \"$ROOT/scripts/env.sh\"; \"$OTTLA_CACHE/clients/schemathesis/bin/python\" \
-                 -c '{main}' run \
+                ". \"$ROOT/scripts/env.sh\"; \"$OTTLA_CACHE/clients/schemathesis/bin/st\" run \
                  http://localhost:8080/openapi.json {routes} --seed 1 --phases examples,fuzzing \
                  --max-examples ${{OTTLA_HTTP_EXAMPLES:-4}} --suppress-health-check all \
                  --request-timeout 60 --checks not_a_server_error,status_code_conformance,\
