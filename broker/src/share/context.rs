@@ -1,6 +1,6 @@
 //! The parts of the broker that every share partition uses.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use ottla_config::share::ShareGroupConfig;
 use ottla_controller::MetadataImage;
@@ -65,19 +65,25 @@ impl ShareContext {
         ShareGroupConfig::effective(set, &self.resources.config.get(), has_dead_letters)
     }
 
-    /// Runs `work`, which reads `log`, on a cold-read thread, and then fires `waiter`.
+    /// Runs `work`, which reads `log`, on a cold-read thread, and then fires `waiter` and
+    /// `request`.
     pub(super) fn in_background<T: Send + 'static>(
         &self,
         log: &Arc<Partition>,
         waiter: &Arc<Waiter>,
+        request: Option<&Arc<Waiter>>,
         work: impl FnOnce(&Partition) -> T + Send + 'static,
     ) -> Background<T> {
         let slot = ResultSlot::new(Arc::clone(waiter));
         let wanted = Arc::downgrade(&slot);
+        let request = request.map_or_else(Weak::new, Arc::downgrade);
         let partition = Arc::clone(log);
         let job = move || {
             if let Some(slot) = wanted.upgrade() {
                 slot.fill(None, || Some(work(&partition)));
+            }
+            if let Some(request) = request.upgrade() {
+                request.fire();
             }
         };
         if self.cold_reads.is_served() {

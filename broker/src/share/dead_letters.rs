@@ -177,7 +177,8 @@ impl DeadLetterWriter {
                 let build = move |log: &Partition| {
                     batch::build(log, &tier, &group, &letters, contents, wall_ms)
                 };
-                self.step = Step::Building(context.in_background(source.log, source.waiter, build));
+                self.step =
+                    Step::Building(context.in_background(source.log, source.waiter, None, build));
                 return Ok(true);
             }
             Step::Building(slot) => {

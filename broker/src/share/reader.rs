@@ -6,7 +6,7 @@
 //! append.
 
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Poll, Waker};
 
 use bytes::Bytes;
@@ -168,12 +168,14 @@ pub(super) struct Reader {
     chunk: Option<Chunk>,
     was_used: bool,
     reading: Option<Background<Result<Chunk, NoChunk>>>,
+    /// The fetch that started the last read from the disk.
+    started_by: Weak<Waiter>,
 }
 
 impl Reader {
     /// Returns the chunk that contains `offset`. Returns `None` if it is being read from the disk,
-    /// in which case `waiter` fires later, if the tier has not delivered it yet, or if the log ends
-    /// there.
+    /// if the tier has not delivered it yet, or if the log ends there. The end of a read from the
+    /// disk fires `waiter`, and the `fetch` that started it.
     pub(super) fn chunk_at(
         &mut self,
         context: &ShareContext,
@@ -181,6 +183,7 @@ impl Reader {
         offset: Offset,
         isolation: Isolation,
         waiter: &Arc<Waiter>,
+        fetch: &Arc<Waiter>,
     ) -> Result<Option<&Chunk>, ErrorCode> {
         self.was_used = true;
         if let Some(result) = self.reading.as_ref().and_then(|slot| slot.take()) {
@@ -198,7 +201,8 @@ impl Reader {
                 Ok(Reading::Found(read)) => self.chunk = Some(Chunk::of(log, offset, read)?),
                 Ok(Reading::Cold(_)) => {
                     let read = move |log: &Partition| Chunk::read(log, offset, isolation);
-                    self.reading = Some(context.in_background(log, waiter, read));
+                    self.reading = Some(context.in_background(log, waiter, Some(fetch), read));
+                    self.started_by = Arc::downgrade(fetch);
                 }
                 Err(PartitionError::Tiered(tiered)) => {
                     let waker = Waker::from(Arc::clone(log));
@@ -217,9 +221,16 @@ impl Reader {
         Ok(self.chunk.as_ref().filter(contains))
     }
 
-    /// Drops a chunk that ended with the log, so that the next read includes newer records.
-    pub(super) fn forget_if_complete(&mut self) {
-        self.chunk.take_if(|chunk| !chunk.is_partial);
+    /// Whether `fetch` has started a read whose result has not been taken.
+    pub(super) fn is_reading_for(&self, fetch: &Arc<Waiter>) -> bool {
+        self.reading.is_some() && self.started_by.as_ptr() == Arc::as_ptr(fetch)
+    }
+
+    /// Drops a chunk that ended with the log if the log has grown to `end` since, so that the next
+    /// read includes the newer records.
+    pub(super) fn forget_if_outdated(&mut self, end: Offset) {
+        self.chunk
+            .take_if(|chunk| !chunk.is_partial && chunk.offsets.end < end);
     }
 
     /// Drops the chunk unless it was used since the last call.

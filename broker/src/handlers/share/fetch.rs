@@ -35,6 +35,9 @@ use crate::share::sessions::{FINAL_EPOCH, MemberKey, OPENING_EPOCH, PartitionId,
 const MAX_WAIT_MS_MAX: i32 = 10 * 60 * 1000;
 /// How long a refusal for the limit on sessions is delayed at most. A session may end at any time.
 const REFUSAL_DELAY_MS_MAX: i32 = 500;
+/// How long a fetch that has records waits for its disk reads of other partitions. The locks of its
+/// records run meanwhile, so a stalled disk must not delay the response for long.
+const READ_WAIT_MS_MAX: i32 = 500;
 /// The limit on the records of one response, which are copied into memory.
 const RESPONSE_BYTES_MAX: u32 = 8 << 20;
 /// The most partitions that a session keeps although they cannot be fetched from this broker.
@@ -92,6 +95,7 @@ pub fn handle(
         bytes,
         min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(bytes),
         is_empty: true,
+        awaits_read: false,
     };
     let parked = Fetching {
         broker: Arc::clone(ctx.broker),
@@ -248,15 +252,17 @@ impl Drop for Fetching {
 }
 
 impl Fetching {
-    /// Tries each partition. Returns true if the fetch is complete.
+    /// Tries each partition that has not handed out records. Returns true if the fetch is complete.
     fn acquire(&mut self, now: Instant) -> bool {
         let is_late = now >= self.deadline;
         if is_late {
             self.demand.min_bytes = 0;
         }
         let mut has_failed = false;
+        self.demand.awaits_read = false;
         for target in &mut self.targets {
-            let Some(share) = target.share.as_ref().filter(|_| self.demand.records > 0) else {
+            let is_wanted = self.demand.records > 0 && target.fetched.acquired.is_empty();
+            let Some(share) = target.share.as_ref().filter(|_| is_wanted) else {
                 continue;
             };
             let result = share.fetch(&mut self.demand, &self.waiter, now);
@@ -269,12 +275,19 @@ impl Fetching {
                 }
             }
         }
+        let has_records = !self.demand.is_empty;
+        if has_records {
+            self.deadline = self.deadline.min(deadline_after_ms(now, READ_WAIT_MS_MAX));
+        }
+        // Kafka answers with every partition that has records, whether they are cached or not.
+        let expects_more =
+            self.demand.awaits_read && self.demand.records > 0 && self.demand.bytes > 0;
         // A client must soon learn that a leader has moved. Other errors repeat with every fetch,
         // and would make it spin while the other partitions are empty.
         let has_moved = |it: &Target| it.error == ErrorCode::NOT_LEADER_OR_FOLLOWER;
         is_late
             || has_failed
-            || !self.demand.is_empty
+            || (has_records && !expects_more)
             || self.targets.iter().any(has_moved)
             || self.targets.iter().all(|target| target.share.is_none())
     }

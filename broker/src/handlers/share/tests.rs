@@ -36,9 +36,13 @@ struct Queue {
 
 impl Queue {
     fn new(start: Offset) -> Queue {
+        Queue::with_partitions(start, 1)
+    }
+
+    fn with_partitions(start: Offset, partitions: i32) -> Queue {
         let broker =
             TestBroker::with_config(&[("share.coordinator.state.topic.num.partitions", "1")]);
-        broker.create_topic("jobs", 1);
+        broker.create_topic("jobs", partitions);
         let key = SharePartitionKey {
             group: Arc::from("g"),
             topic_id: TopicId(broker.topic_id("jobs")),
@@ -48,8 +52,12 @@ impl Queue {
             .with_key_type(2)
             .with_coordinator_keys(vec![text(&key)]);
         assert_eq!(broker.call(6, request).coordinators[0].error_code, 0);
-        let queue = Queue { broker, key };
-        queue.state(&StateRequest::Create(start));
+        let mut queue = Queue { broker, key };
+        // The key ends at partition 0, which the other methods use.
+        for partition in (0..partitions).rev() {
+            queue.key.partition = partition;
+            queue.state(&StateRequest::Create(start));
+        }
         queue
     }
 
@@ -78,17 +86,26 @@ impl Queue {
 
     /// Begins a fetch that finds nothing at once.
     fn fetch(&self, member: &str, epoch: i32) -> Box<dyn Parked<Answer>> {
+        self.begin(&self.request(member, epoch, 1))
+    }
+
+    fn begin(&self, request: &ShareFetchRequest) -> Box<dyn Parked<Answer>> {
+        parked(self.broker.begin(2, request))
+    }
+
+    /// Returns a request for one record of the first `partitions`.
+    fn request(&self, member: &str, epoch: i32, partitions: i32) -> ShareFetchRequest {
+        let partition = |index| FetchPartition::default().with_partition_index(index);
         let topic = FetchTopic::default()
             .with_topic_id(self.key.topic_id.0)
-            .with_partitions(vec![FetchPartition::default()]);
-        let request = ShareFetchRequest::default()
+            .with_partitions((0..partitions).map(partition).collect());
+        ShareFetchRequest::default()
             .with_group_id(Some(GroupId(text("g"))))
             .with_member_id(Some(text(member)))
             .with_share_session_epoch(epoch)
             .with_max_wait_ms(60_000)
             .with_max_records(1)
-            .with_topics(vec![topic]);
-        parked(self.broker.begin(2, &request))
+            .with_topics(vec![topic])
     }
 
     /// Returns the error and the acquired offsets of a fetch, or `None` while it waits.
@@ -338,4 +355,103 @@ fn the_state_topic_can_be_neither_grown_nor_deleted() {
             .len(),
         1
     );
+}
+
+/// Creates two partitions with one record each, which only a read from the disk can return.
+fn cold_queue() -> Queue {
+    let queue = Queue::with_partitions(Offset(0), 2);
+    for partition in [0, 1] {
+        queue.broker.append("jobs", partition, &[b"a"]);
+        queue.broker.sync("jobs", partition);
+    }
+    queue.broker.broker.replicas.cold_reads.serve();
+    queue.broker.disk.set_resident(false);
+    queue
+}
+
+impl Queue {
+    /// Begins a fetch of both partitions, and lets it start their reads.
+    fn fetch_cold(&self, member: &str, records: i32) -> Box<dyn Parked<Answer>> {
+        let mut fetch = self.begin(&self.request(member, 0, 2).with_max_records(records));
+        self.work(Duration::ZERO);
+        assert_eq!(self.partitions_with_records(&mut *fetch), None);
+        fetch
+    }
+
+    fn finish_one_read(&self) {
+        assert!(self.broker.broker.replicas.cold_reads.run_one());
+        self.work(Duration::ZERO);
+    }
+
+    /// Returns `None` while the fetch waits.
+    fn partitions_with_records(&self, fetch: &mut dyn Parked<Answer>) -> Option<Vec<i32>> {
+        let response = self.broker.resume::<ShareFetchRequest>(2, fetch)?;
+        let partitions = response.responses[0].partitions.iter();
+        let filled = partitions.filter(|it| !it.acquired_records.is_empty());
+        Some(filled.map(|it| it.partition_index).collect())
+    }
+}
+
+#[test]
+fn a_fetch_waits_for_the_disk_reads_that_it_has_started() {
+    let queue = cold_queue();
+    let mut fetch = queue.fetch_cold("m", 10);
+    queue.finish_one_read();
+    assert_eq!(queue.partitions_with_records(&mut *fetch), None);
+    queue.finish_one_read();
+    assert_eq!(queue.partitions_with_records(&mut *fetch), Some(vec![0, 1]));
+}
+
+#[test]
+fn a_full_fetch_waits_for_no_disk_read() {
+    let queue = cold_queue();
+    let mut fetch = queue.fetch_cold("m", 1);
+    queue.finish_one_read();
+    assert_eq!(queue.partitions_with_records(&mut *fetch), Some(vec![0]));
+}
+
+#[test]
+fn a_fetch_ends_when_another_member_has_taken_the_records_of_its_read() {
+    let queue = cold_queue();
+    let mut first = queue.fetch_cold("a", 10);
+    let mut second = queue.fetch_cold("b", 10);
+    queue.finish_one_read();
+    assert_eq!(queue.partitions_with_records(&mut *first), None);
+    assert!(queue.broker.broker.replicas.cold_reads.run_one());
+    second.waiter().fire();
+    assert_eq!(queue.partitions_with_records(&mut *second), Some(vec![1]));
+    assert_eq!(queue.partitions_with_records(&mut *first), Some(vec![0]));
+}
+
+#[test]
+fn a_stalled_read_delays_only_one_fetch_with_records_and_only_briefly() {
+    let queue = cold_queue();
+    let mut fetch = queue.fetch_cold("m", 10);
+    queue.finish_one_read();
+    assert_eq!(queue.partitions_with_records(&mut *fetch), None);
+    let deadline = queue.broker.now + Duration::from_millis(500);
+    assert_eq!(fetch.deadline(), Some(deadline));
+    assert!(fetch.resume(deadline).is_some());
+
+    queue.broker.disk.set_resident(true);
+    let mut next = queue.begin(&queue.request("m", 1, 2).with_max_records(10));
+    queue.append(&[b"b"]);
+    assert_eq!(queue.partitions_with_records(&mut *next), Some(vec![0]));
+}
+
+#[test]
+fn a_fetch_that_waits_for_more_bytes_reads_again_only_after_an_append() {
+    let queue = cold_queue();
+    let mut fetch = queue.begin(&queue.request("m", 0, 1).with_min_bytes(100));
+    queue.work(Duration::ZERO);
+    assert_eq!(queue.fetched(&mut *fetch), None);
+    queue.finish_one_read();
+    for _ in 0..2 {
+        assert_eq!(queue.fetched(&mut *fetch), None);
+        assert!(!queue.broker.broker.replicas.cold_reads.run_one());
+    }
+    queue.append(&[b"b"]);
+    assert_eq!(queue.fetched(&mut *fetch), None);
+    queue.finish_one_read();
+    assert_eq!(queue.partitions_with_records(&mut *fetch), Some(vec![0]));
 }

@@ -29,6 +29,8 @@ pub(crate) struct Demand {
     pub(crate) min_bytes: usize,
     /// Whether nothing has been acquired yet. The first batch may exceed `bytes`.
     pub(crate) is_empty: bool,
+    /// Whether a partition has handed out nothing because of a disk read that this fetch started.
+    pub(crate) awaits_read: bool,
 }
 
 /// Whole batches, and the offsets in them that the member has acquired.
@@ -120,7 +122,7 @@ impl SharePartition {
             return Ok(None);
         }
         if demand.min_bytes > 1 {
-            state.reader.forget_if_complete();
+            state.reader.forget_if_outdated(state.readable_end);
         }
         let now_ms = self.context.time.ms(now);
         let mut acquisition = Acquisition::new(&demand.member, demand.mode, demand.records);
@@ -135,10 +137,15 @@ impl SharePartition {
                 offset,
                 isolation,
                 &self.waiter,
+                waiter,
             ) {
                 Ok(Some(chunk)) => chunk,
+                Ok(None) => {
+                    demand.awaits_read |= batches.is_empty() && state.reader.is_reading_for(waiter);
+                    break;
+                }
                 // Retention has just removed the offset, and the next attempt moves on.
-                Ok(None) | Err(ErrorCode::OFFSET_OUT_OF_RANGE) => break,
+                Err(ErrorCode::OFFSET_OUT_OF_RANGE) => break,
                 Err(error) if batches.is_empty() => return Err(error),
                 Err(_) => break,
             };

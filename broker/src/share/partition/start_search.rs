@@ -32,7 +32,9 @@ impl StartSearch {
             let tiered = log.tiered_offsets(Isolation::ReadUncommitted)?;
             Ok((found.map_or(end, |found| found.offset), tiered.is_some()))
         };
-        let slot = share.context.in_background(&share.log, &share.waiter, find);
+        let slot = share
+            .context
+            .in_background(&share.log, &share.waiter, None, find);
         StartSearch::Local(by, slot)
     }
 
