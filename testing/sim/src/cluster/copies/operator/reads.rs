@@ -17,7 +17,7 @@ use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::private_tags::REPORT_TAG;
 use ottla_protocol::types::TopicId;
 use ottla_store::fake::Fake;
-use ottla_table::verify::{Verdict as TableVerdict, verify};
+use ottla_table::verify::{Report, Verdict as TableVerdict, verify};
 use ottla_table::{Source, Tables};
 
 use super::failover::link_name;
@@ -297,7 +297,14 @@ impl Operator {
         };
         let report = verify(&store, &head, snapshot, topic.name, &mut source)?;
         self.shared.count("tables verified", 1);
+        if report.differences > 0 || !report.missed.is_empty() {
+            let name = topic.name;
+            self.note(format!(
+                "verifies the table of {name} in {side}: {report:?}"
+            ));
+        }
         Ok(match report.verdict() {
+            TableVerdict::Different if lacks_only_missed_records(&report) => Claim::Missed,
             TableVerdict::Different => Claim::Damaged,
             TableVerdict::MissedRecords => Claim::Missed,
             TableVerdict::Equal
@@ -352,4 +359,14 @@ impl Operator {
         }
         Ok(health)
     }
+}
+
+/// Replicas compact at different times, so a later leader can have records that a table has missed.
+/// `verify` then lists them as differences too.
+fn lacks_only_missed_records(report: &Report) -> bool {
+    report.listed.iter().all(|(at, how)| {
+        let mut gaps = report.missed.iter();
+        *how == "the record has no row"
+            && gaps.any(|gap| gap.0 == at.partition && gap.1.contains(&at.offset))
+    })
 }

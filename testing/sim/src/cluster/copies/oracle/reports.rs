@@ -6,7 +6,7 @@ use std::ops::Range;
 use serde_json::Value;
 
 use super::backups::list;
-use super::{Finding, LONG_RETENTION_MS, Oracle, Reading, Side, Verdict};
+use super::{Finding, LONG_RETENTION_MS, Oracle, Reading, Side, TableKind, Verdict};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CopyKind {
@@ -161,6 +161,17 @@ impl Oracle {
         }
     }
 
+    /// Whether a log table may report a loss although it lacks nothing. The source's compaction may
+    /// pass the table's end during a failback, and then nothing rules out a truncation.
+    fn may_doubt_rows(&self, side: Side, copy: CopyKind, name: &str) -> bool {
+        let topic = self.find_topic(name).unwrap_or_default();
+        (side, copy) == (Side::East, CopyKind::Table)
+            && topic.table == Some(TableKind::Log)
+            && topic.is_linked
+            && topic.is_compacted
+            && self.events.failback_ms.is_some()
+    }
+
     /// Whether health names a copy of a topic as failing, and the run has a reason for it to stop.
     pub(crate) fn has_stopped(&self, health: &Health, copy: CopyKind, name: &str) -> bool {
         let events = &self.events;
@@ -244,7 +255,9 @@ impl Oracle {
         let side = health.side;
         let recorded = self.recorded_losses.iter().filter(|loss| loss.side == side);
         for loss in recorded.chain(health.losses()) {
-            if !self.may_report_loss(side, loss.copy, &loss.topic) {
+            if !self.may_report_loss(side, loss.copy, &loss.topic)
+                && !self.may_doubt_rows(side, loss.copy, &loss.topic)
+            {
                 return Err(Finding::Wrong(format!("{loss:?} has no cause")));
             }
         }
@@ -291,7 +304,10 @@ impl Oracle {
         let mut all = readings.iter();
         let is_true = match claim {
             Claim::Sound => missed == 0,
-            Claim::Missed => all.any(|it| self.may_report_loss(it.side, copy, it.topic)),
+            Claim::Missed => all.any(|it| {
+                self.may_report_loss(it.side, copy, it.topic)
+                    || (missed == 0 && self.may_doubt_rows(it.side, copy, it.topic))
+            }),
             Claim::Damaged => all.any(|it| self.events.is_unclean_anywhere(it.topic)),
         };
         if is_true {

@@ -323,6 +323,22 @@ fn a_promotion_must_name_the_first_record_of_a_transaction_that_it_aborts() {
 }
 
 #[test]
+fn after_a_failback_a_compacted_log_table_may_doubt_its_rows_but_not_lack_any() {
+    let (mut oracle, rows) = three_records();
+    let topic = &mut oracle.topics[0];
+    (topic.is_linked, topic.is_compacted) = (true, true);
+    topic.table = Some(TableKind::Log);
+    let health = health_with("tables_missed_records", &[loss_of_first_record()]);
+    let table = [reading(Content::Table(TableKind::Log), &rows)];
+    assert_finds(oracle.check_health(&health), "has no cause");
+    oracle.events.failback_ms = Some(0..1);
+    assert_eq!(oracle.check_health(&health), Ok(()));
+    let check = |missed| oracle.check_claim(CopyKind::Table, &table, missed, Claim::Missed);
+    assert_eq!(check(0), Ok(()));
+    assert_finds(check(1), "verify says Missed");
+}
+
+#[test]
 fn a_failback_must_itself_report_a_gap_of_the_west() {
     let (mut oracle, mut rows) = three_records();
     oracle.topics[0].retention_ms = None;
