@@ -268,7 +268,9 @@ impl<'a> Update<'a> {
             self.begin_log(table, draft)?;
             if self.is_full && !self.is_first {
                 // A rebuild also brings back what a shorter retention of the table has removed.
-                self.remaining = convert::all_records(self.cut, source.brokers)?;
+                // The step's records stay, so that the commit fails if the log has just lost one.
+                let in_log = convert::all_records(self.cut, source.brokers)?;
+                records::add(&mut self.remaining, &in_log);
                 table.properties.upkeep.expired_ms = 0;
             }
             Earlier::of(table, columns)

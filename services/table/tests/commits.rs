@@ -2,6 +2,7 @@
 
 mod database;
 mod migrations;
+mod removals;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
