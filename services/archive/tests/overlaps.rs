@@ -135,18 +135,38 @@ fn the_earlier_copy_is_read_although_its_objects_below_the_log_start_are_gone() 
     assert_eq!(archive.restore(36), Ok(Vec::from_iter(7..36)));
 }
 
+#[test]
+fn a_backup_restores_although_only_the_later_copy_has_the_compacted_offsets_after_its_end() {
+    for later in [0..47, 7..47, 7..36] {
+        let archive = Archive::new();
+        for offsets in [0..7, 7..36] {
+            archive.put(offsets.clone(), 0);
+            archive.back_up(0..offsets.end);
+        }
+        archive.put(later.clone(), 40);
+        archive.put(later.end..54, 40);
+        archive.back_up(0..54);
+        for end in [7, 36] {
+            let expected = Ok(Vec::from_iter(0..end));
+            assert_eq!(archive.restore(end), expected, "{later:?}");
+        }
+        let last = Vec::from_iter((0..later.start).chain(39..54));
+        assert_eq!(archive.restore(54), Ok(last), "{later:?}");
+    }
+}
+
 /// The missing offsets may have had tombstones for the earlier copy's records.
 #[test]
 fn an_earlier_copy_that_lacks_some_compacted_offsets_is_not_mixed_with_the_later_one() {
     for lost in [1, 2] {
         let archive = Archive::new();
         let paths = [0..7, 7..36, 36..40].map(|offsets| archive.put(offsets, 0));
-        archive.back_up(0..7);
+        archive.back_up(0..38);
         archive.store.delete(&paths[lost]).unwrap();
         archive.put(0..47, 40);
         archive.back_up(0..47);
         assert_eq!(archive.restore(47), Ok(Vec::from_iter(39..47)));
-        let flaw = archive.restore(7).unwrap_err();
+        let flaw = archive.restore(38).unwrap_err();
         assert!(
             flaw.contains("compacted before they were archived"),
             "{flaw}"

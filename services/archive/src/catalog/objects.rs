@@ -36,7 +36,7 @@ impl Catalog {
         let floor = self.floors.get(&(of, generation)).copied();
         let names = self.names(of, floor.map(|floor| (generation, floor)))?;
         let parts = arrange(of, &names, generation, floor.unwrap_or(0)..end);
-        self.prefer_less_compacted(of, &names, generation, parts)
+        self.prefer_less_compacted(of, &names, generation, end, parts)
     }
 
     /// Lists this branch's object names in a partition's folder, after those that it inherits. With

@@ -1,8 +1,9 @@
 //! Chooses between overlapping objects of a compacted log.
 //!
 //! A writer that was frozen, or that has listed a partition below a lost mount, stores offsets that
-//! the archive already has. The log may have been compacted in between, and the earlier backups
-//! then need the first copy. Only the heads of the objects tell the two copies apart.
+//! the archive already has, and so may a tier. The log may have been compacted in between, or have
+//! got a link's gap, which counts as a compaction. The earlier backups then need the first copy.
+//! Only the heads of the objects tell the two copies apart.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,12 +21,13 @@ type Compactions = BTreeMap<u64, Option<WindowBound>>;
 
 impl Catalog {
     /// Replaces the compacted offsets in `parts` with objects that were copied before that
-    /// compaction. It reads nothing unless objects overlap.
+    /// compaction, as far as they are below `end`. It reads nothing unless objects overlap.
     pub(super) fn prefer_less_compacted(
         &self,
         of: (TopicId, i32),
         names: &[Name],
         generation: u32,
+        end: i64,
         mut parts: Vec<Part>,
     ) -> Outcome<Vec<Part>> {
         let names = Vec::from_iter(names.iter().filter(|name| name.generation == generation));
@@ -41,7 +43,7 @@ impl Catalog {
             let Some(compaction) = compactions[&object.seal.checksum] else {
                 continue;
             };
-            let offsets = object.offsets.start.max(replaced_to)..compaction.below.0;
+            let offsets = object.offsets.start.max(replaced_to)..compaction.below.0.min(end);
             if offsets.is_empty() {
                 continue;
             }
@@ -59,7 +61,7 @@ impl Catalog {
             let mut earlier = arrange(of, &others, generation, offsets.clone());
             earlier.retain(|part| part.offsets().start < offsets.end);
             // A prune may have removed the first objects. After them the earlier copy must have
-            // every compacted offset, or its values could outlive tombstones that have expired.
+            // every compacted offset that is read, or its values could outlive expired tombstones.
             let pruned = earlier.iter().take_while(|it| is_hole(it)).count();
             let earlier = earlier.split_off(pruned);
             let Some((first, last)) = earlier.first().zip(earlier.last()) else {
