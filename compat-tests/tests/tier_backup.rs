@@ -381,6 +381,41 @@ fn the_tier_of_a_compacted_log_hides_no_record_from_its_earlier_backups() -> Res
 }
 
 #[test]
+fn a_tier_that_copies_a_links_gap_keeps_the_objects_of_earlier_backups() -> Result<()> {
+    let origin = Broker::start_ours(|settings| settings)?;
+    let from = origin.bootstrap();
+    let produce = |numbers: Range<i64>| {
+        let records = Vec::from_iter(numbers.map(|number| value_record(&value(number))));
+        client::produce(from, "t", 0, &records, &[])
+    };
+    client::create_topic(from, "t", 1, &[])?;
+    // The tier does not reuse an object as small as that of these records.
+    produce(0..10)?;
+    let copy = Source::with_configs(true, &[("retention.ms", "-1")])?;
+    copy.run(&format!("link create l --from {from} --topics t"))?;
+    eventually(|| reads(&copy.broker, "t", 0..10))?;
+    let before = copy.backed_up()?;
+
+    copy.run("link pause l")?;
+    produce(10..30)?;
+    ottla_ok(from, "topic trim t --before 20 --yes")?;
+    copy.run("link resume l")?;
+    eventually(|| {
+        let records = client::read_to_end(copy.broker.bootstrap(), "t", 0, &[])?;
+        let offsets = Vec::from_iter(records.iter().map(|it| it.offset));
+        let expected = Vec::from_iter((0..10).chain(20..30));
+        ensure!(offsets == expected, "{offsets:?}");
+        Ok(())
+    })?;
+    copy.configure(TIERED)?;
+    releases(copy.broker.settings(), "t-0", 30)?;
+    copy.loses_old_roots()?;
+
+    copy.run(&format!("backup restore --rename t=then --at {before}"))?;
+    reads(&copy.broker, "then", 0..10)
+}
+
+#[test]
 fn tiered_transactions_keep_their_outcomes_when_the_log_loses_their_markers() -> Result<()> {
     const MARKER_BYTES: usize = 78;
     loses_markers(0, 100).context("the log ends within the tier")?;

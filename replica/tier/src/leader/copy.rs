@@ -37,6 +37,8 @@ pub(super) struct Builder {
     ended: BTreeSet<i64>,
     /// The transactions that have records in the object, but no marker.
     open: BTreeMap<i64, Open>,
+    /// The end of the offsets that count as compacted, as those before a link's gap do.
+    compacted_to: i64,
 }
 
 impl Builder {
@@ -49,6 +51,7 @@ impl Builder {
             aborted: Vec::new(),
             ended: BTreeSet::new(),
             open: BTreeMap::new(),
+            compacted_to: 0,
         }
     }
 
@@ -72,6 +75,10 @@ impl Builder {
     pub(super) fn push(&mut self, mut piece: Piece, nonce: u64) {
         if self.draft.size_bytes() == 0 {
             piece.log_start = (nonce | 1 << 63) as i64;
+        }
+        if let Some(metadata) = &piece.append_metadata {
+            let compacted_to = metadata.compaction.below.0.min(piece.offsets.end);
+            self.compacted_to = self.compacted_to.max(compacted_to);
         }
         self.draft.push(&piece);
     }
@@ -183,6 +190,8 @@ impl<'a> Leader<'a> {
                 None => {
                     let (builder, _) = self.read(from.0..end.0, object_bytes, None)?;
                     builder.note_transactions(&mut edit.root);
+                    // Earlier backups cannot use this copy of compacted offsets instead of theirs.
+                    edit.root.complete_from = edit.root.complete_from.max(builder.compacted_to);
                     let upload = self.upload(builder, &edit.root, memory)?;
                     let entry = upload.entry.clone();
                     uploads.push_back(upload);
